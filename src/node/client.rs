@@ -40,7 +40,6 @@ pub struct Wake {
     is_closed: AtomicBool,
     is_forwarded: AtomicBool,
     is_counted_elsewhere: AtomicBool,
-    is_shared: AtomicBool,
 }
 
 impl Wake {
@@ -57,11 +56,6 @@ impl Wake {
     /// See [`Signal::is_counted_elsewhere`].
     pub(crate) fn set_counted_elsewhere(&self, is_counted_elsewhere: bool) {
         self.is_counted_elsewhere.store(is_counted_elsewhere, Ordering::Relaxed);
-    }
-
-    /// See [`Signal::is_shared`].
-    pub(crate) fn set_shared(&self, is_shared: bool) {
-        self.is_shared.store(is_shared, Ordering::Relaxed);
     }
 
     /// Whether the connection must end.
@@ -86,10 +80,6 @@ impl Signal for Wake {
 
     fn is_counted_elsewhere(&self) -> bool {
         self.is_counted_elsewhere.load(Ordering::Relaxed)
-    }
-
-    fn is_shared(&self) -> bool {
-        self.is_shared.load(Ordering::Relaxed)
     }
 }
 

@@ -162,6 +162,10 @@ impl Nodes {
             change_flags.say("No queue gets other settings.\n");
         }
         change_flags.say(&matches(new, depths));
+        // Without `-yes`, the question says this.
+        if let Some(note) = effects.move_to_homes().filter(|_| change_flags.yes) {
+            change_flags.say(&format!("Note: {note}\n"));
+        }
         if let Some(warning) = effects.client_warning() {
             terminal::err(&format!("Warning: {warning}\n"));
         }

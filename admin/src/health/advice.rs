@@ -88,6 +88,9 @@ impl Kind {
                  of nodes."
             }
             Self::Stuck => "Read the logs of the consumers. Long jobs need a longer msg_timeout.",
+            Self::Isolating => {
+                "Check why workers have crashed. This ends when those jobs are done."
+            }
             Self::Throttled => "Wait, or raise the limit with `grapevine policy edit`.",
             Self::Slow => "Add consumers, or raise their max_in_flight.",
             Self::DeadLetters => {

@@ -79,6 +79,7 @@ kinds! {
     NoConsumer "no_consumer" Warning "no consumer";
     NoChannel "no_channel" Warning "no channel";
     NotAsking "not_asking" Warning "consumers not ready";
+    Isolating "isolating" Warning "jobs run alone";
     Stuck "stuck" Warning "stuck";
     Slow "slow" Warning "falling behind";
     DeadLetters "dead_letters" Warning "dead letters";

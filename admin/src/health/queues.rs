@@ -68,6 +68,7 @@ impl Queue {
             // Jobs that hang may have taken all places of `max_in_flight`.
             () if self.throttled && !(is_stuck && self.in_flight > 0) => Kind::Throttled,
             () if self.polled && self.lag < POLL_INTERVAL_MAX => return None,
+            () if self.suspects > 0 && self.standstill < STANDSTILL_MIN => Kind::Isolating,
             () if self.in_flight == 0 && self.standstill >= LAG_MIN => Kind::NotAsking,
             () if is_stuck => Kind::Stuck,
             () if self.waiting >= BACKLOG_MIN && (self.grows() || is_far) => Kind::Slow,
@@ -102,7 +103,8 @@ impl Queue {
         self.expired += other.expired;
         self.paused |= other.paused;
         self.throttled |= other.throttled;
-        self.max_rate += other.max_rate;
+        self.throttled_for = self.throttled_for.max(other.throttled_for);
+        self.suspects += other.suspects;
         self.failing = self.failing.take().max(other.failing.clone());
         self.dead += other.dead;
         self.dead_in_a_row += other.dead_in_a_row;
@@ -180,16 +182,18 @@ fn consumers_elsewhere(heard: &[SurveyedNode], name: &String) -> Option<String> 
 /// The sentence about a channel that waits for `max_rate` or `max_in_flight`.
 fn throttled(sum: &Queue, at: &str) -> String {
     let backlog = counted(sum.waiting, "message");
-    let cause = format!("its policy limits the deliveries of {backlog} at {at}");
-    // The last seconds say little about a rate of a few messages a minute.
-    let is_rare = sum.max_rate > 0.0 && sum.max_rate < 1.0;
-    let per_second = if is_rare { sum.max_rate } else { sum.rate_out };
-    if per_second == 0.0 {
+    let cause = format!("its policy has throttled it at {at}, with a backlog of {backlog}");
+    if sum.throttled_for == 0 {
         return cause;
     }
-    let time = lasted((sum.waiting as f64 / per_second).ceil() as u64);
+    let time = lasted(sum.throttled_for);
     let outlook = if sum.grows() { ", and is growing" } else { "" };
     format!("{cause}; this backlog needs {time}{outlook}")
+}
+
+fn isolating(sum: &Queue, at: &str) -> String {
+    let jobs = counted(sum.suspects, "job");
+    format!("after lost connections, {jobs} at {at} must run alone, in case one crashes its worker")
 }
 
 fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String {
@@ -254,6 +258,7 @@ fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String 
                  at {at}"
             ),
         },
+        Kind::Isolating => isolating(sum, &at),
         Kind::Throttled => throttled(sum, &at),
         Kind::DeadLetters => {
             format!("{} since {}", counted(sum.dead, "dead letter"), clock.ago(sum.oldest))

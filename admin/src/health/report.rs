@@ -277,9 +277,12 @@ pub struct Queue {
     /// Whether its messages wait for `max_rate` or `max_in_flight`.
     #[serde(skip_serializing_if = "is_default")]
     pub throttled: bool,
-    /// Its `max_rate`, in deliveries per second; 0 without one.
+    /// The seconds that its backlog needs at these limits; 0 if that is not known.
     #[serde(skip_serializing_if = "is_default")]
-    pub max_rate: f64,
+    pub throttled_for: u64,
+    /// Waiting messages that are delivered alone, because one of them may crash its worker.
+    #[serde(skip_serializing_if = "is_default")]
+    pub suspects: u64,
     /// A message that fails.
     #[serde(skip_serializing_if = "is_default")]
     pub failing: Option<Failing>,

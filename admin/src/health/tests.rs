@@ -57,15 +57,8 @@ fn each_trouble_of_a_queue_names_its_cause() {
             "grows by 40 per second, consumers finish 12",
         ),
         (Queue { growth: -1.0, rate_out: 1.0, ..late() }, "1 per second and need 41 min"),
-        (
-            Queue { throttled: true, growth: 5.0, rate_out: 50.0, ..late() },
-            "needs 50 s, and is growing",
-        ),
-        (
-            Queue { throttled: true, max_rate: 0.5, in_flight: 0, standstill: 99, ..late() },
-            "this backlog needs 1 h",
-        ),
         (Queue { throttled: true, standstill: 61, ..late() }, "have finished none"),
+        (Queue { suspects: 20, growth: 9.0, ..late() }, "20 jobs at a must run alone"),
         (Queue { full: true, consumers: 0, ..late() }, "full at a, so publishes are refused"),
         (Queue { overflow: 3.0, ..late() }, "drops 3 per second"),
         (Queue { expired: 20.0, rate_out: 5.0, ..late() }, "20 messages per second expire at a"),
@@ -80,6 +73,15 @@ fn each_trouble_of_a_queue_names_its_cause() {
         let found = health(&[with("a", queue)]);
         assert!(!found.is_well && found.troubles[0].text.contains(text), "{text}: {found:?}");
     }
+}
+
+#[test]
+fn a_throttled_channel_is_well_and_needs_as_long_as_its_slowest_node() {
+    let growing = Queue { throttled: true, growth: 5.0, throttled_for: 50, ..late() };
+    let rare = Queue { throttled: true, throttled_for: 9, in_flight: 0, standstill: 99, ..late() };
+    let found = health(&[with("a", growing), with("b", rare)]);
+    assert!(found.is_well, "{found:?}");
+    assert!(found.troubles[0].text.ends_with("needs 50 s, and is growing"), "{found:?}");
 }
 
 #[test]

@@ -28,7 +28,7 @@ use grapevine_storage::{Disk, LogId, Position};
 
 use self::dead_letters::UnreadLetter;
 pub(crate) use self::delivery::PullSource;
-use self::isolation::Blame;
+use self::isolation::Disconnect;
 pub(crate) use self::saved::RestoredLog;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
@@ -98,8 +98,6 @@ pub struct Channel {
     exhausted: BTreeMap<u64, DeadCause>,
     /// The unread messages that are to become dead letters, by id.
     unread_letters: BTreeMap<u64, UnreadLetter>,
-    /// Whether consumers were limited to one message, because a suspect was ready.
-    has_isolated_all: bool,
     consumers: Consumers,
     is_paused: bool,
     /// Whether the deliveries are suspended for an export. Unlike a pause, this is not saved.
@@ -129,7 +127,6 @@ impl Channel {
             throttle: None,
             exhausted: BTreeMap::new(),
             unread_letters: BTreeMap::new(),
-            has_isolated_all: false,
             consumers: Consumers::default(),
             is_paused: false,
             is_suspended: false,
@@ -403,7 +400,7 @@ impl Channel {
 
     /// See [`Consumers::park`].
     pub(crate) fn park(&mut self, consumer: ConsumerId) -> bool {
-        self.consumers.park(consumer, self.waiting())
+        self.consumers.park(consumer, self.waiting_for(consumer))
     }
 
     /// Takes `consumer` out of the wait queue. If it was woken already, others are woken instead.
@@ -416,11 +413,20 @@ impl Channel {
     /// Wakes waiting consumers for `count` new messages, unless the channel is paused.
     #[inline] // for each publish
     pub(crate) fn wake_for(&mut self, count: u64, wakes: &mut Wakes) {
-        if !self.is_stopped() {
-            self.consumers.wake_for(count.min(self.allowance()), wakes);
-            if self.consumers.has_listeners() && self.consumers.leaves_over(self.waiting()) {
-                self.consumers.notify_listeners(wakes);
+        if self.is_stopped() {
+            return;
+        }
+        let mut count = count.min(self.allowance());
+        if self.pending.suspects_len() > 0 {
+            self.review_canaries(wakes);
+            if self.waiting() > 0 {
+                self.consumers.wake_canaries(wakes);
             }
+            count = count.min(self.waiting_for_any());
+        }
+        self.consumers.wake_for(count, wakes);
+        if self.consumers.has_listeners() && self.consumers.leaves_over(self.waiting_for_any()) {
+            self.consumers.notify_listeners(wakes);
         }
     }
 
@@ -431,7 +437,7 @@ impl Channel {
             return false; // more credit would not help it, and its next answer leads to a pull
         }
         let may_deliver = !self.is_stopped() && !self.consumers.is_held(consumer);
-        let has_message = may_deliver && self.consumers.leaves_over(self.waiting());
+        let has_message = may_deliver && self.consumers.leaves_over(self.waiting_for(consumer));
         if !has_message {
             self.consumers.listen(consumer);
         }
@@ -458,17 +464,11 @@ impl Channel {
         wakes: &mut Wakes,
     ) -> bool {
         let Some((mut consumer, was_woken)) = self.consumers.remove(id) else { return false };
-        let blame = if is_exiting {
-            Blame::None
-        } else if consumer.has_one_message() {
-            Blame::Certain
-        } else {
-            Blame::Possible
-        };
+        let why = if is_exiting { Disconnect::Stop } else { Disconnect::of(&consumer) };
 
         let in_flight = self.pending.in_flight().len();
         for message in consumer.pending_ids() {
-            self.take_back_lost(message, id, blame, now);
+            self.take_back_lost(message, id, why, now);
         }
         let returned = (in_flight - self.pending.in_flight().len()) as u64;
         debug_assert_eq!(returned, consumer.in_flight(), "each message has a deadline");
@@ -553,6 +553,7 @@ impl Channel {
             retries: self.counters.requeues + self.counters.timeouts,
             is_polled: self.consumers.signals().any(|signal| signal.polls()),
             failing: self.pending.failing(),
+            suspects: self.pending.suspects_len() as u64,
             behind: self.pending.behind_len() as u64,
             is_paused: self.is_paused,
             ..Gauge::default()
@@ -571,6 +572,7 @@ impl Channel {
             .pending
             .first_ready()
             .into_iter()
+            .chain(self.pending.first_suspect())
             .chain(self.pending.key_queues().and_then(KeyQueues::oldest));
         new.into_iter().chain(again.map(PendingMessage::stamp)).min_by_key(|stamp| stamp.timestamp)
     }

@@ -5,6 +5,8 @@
 //! consumer behind a gateway may be at another node, and needs time to come here. So a consumer
 //! that hangs gets no message for up to [`HOLD_TIME`], and neither do those that have hung before.
 
+mod canaries;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use crate::clock::Now;
 use crate::in_flight::{InFlight, InFlightEntry};
 use crate::pending_messages::PendingMessages;
 use crate::steps::step;
-use crate::{ConsumerStats, Rules, Wakes};
+use crate::{ConsumerStats, Rules, Wakes, WorkerState};
 
 /// How long a hanging consumer leaves its message to the listeners. It covers a round trip to a
 /// gateway in another region, and a credit that is visiting another node.
@@ -39,6 +41,9 @@ pub(crate) struct Consumers {
     held_until: Option<Moment>,
     /// The deadlines of the messages that consumers have rejected, and have yet to answer.
     rejected: BTreeMap<(ConsumerId, u64), Moment>,
+    /// The consumers that get the suspects, by id, and whether that choice is up to date.
+    canaries: Vec<ConsumerId>,
+    are_canaries_chosen: bool,
 }
 
 /// A timeout of a consumer that had answered nothing meanwhile.
@@ -55,6 +60,7 @@ impl Consumers {
 
     pub(crate) fn add(&mut self, consumer: ConsumerSettings) {
         self.consumers.insert(consumer.id, Consumer::new(consumer));
+        self.are_canaries_chosen = false;
     }
 
     /// Takes out a consumer that is gone. Returns it, and whether it was woken for a message.
@@ -62,6 +68,7 @@ impl Consumers {
         let mut consumer = self.consumers.remove(&id)?;
         self.listeners.remove(&id);
         self.hangs.remove(&id);
+        self.are_canaries_chosen = false;
         if consumer.rejected > 0 {
             self.rejected.retain(|(by, _), _| *by != id);
         }
@@ -73,6 +80,9 @@ impl Consumers {
 
     pub(crate) fn set_ready(&mut self, id: ConsumerId, rdy: u64) {
         if let Some(consumer) = self.consumers.get_mut(&id) {
+            if consumer.worker_state.is_none() && (consumer.rdy == 0) != (rdy == 0) {
+                self.are_canaries_chosen &= consumer.polls();
+            }
             consumer.rdy = rdy;
         }
     }
@@ -88,7 +98,9 @@ impl Consumers {
             let ready_count = rdy;
             let in_flight_count = in_flight;
             let stats = ConsumerStats {
-                is_held: it.rank == HANGING || it.is_isolated && !it.is_idle(),
+                is_held: it.rank == HANGING
+                    || it.is_isolated && !it.is_idle()
+                    || !it.is_canary && !self.canaries.is_empty(),
                 is_counted_elsewhere: it.signal.is_counted_elsewhere(),
                 ready_count,
                 in_flight_count,
@@ -131,6 +143,11 @@ impl Consumers {
     /// Whether a consumer of this rank that was not woken may take one of the `waiting` messages.
     pub(crate) fn has_share(&self, rank: Rank, waiting: u64) -> bool {
         self.wait_queue.share(waiting, rank, false) > 0
+    }
+
+    /// See [`Signal::polls`].
+    pub(crate) fn polls(&self, id: ConsumerId) -> bool {
+        self.consumers.get(&id).is_some_and(Consumer::polls)
     }
 
     /// Whether a woken consumer has yet to pull.
@@ -360,18 +377,6 @@ impl Consumers {
         self.rejected.values().copied().min().unwrap_or(Moment::MAX)
     }
 
-    /// Whether a consumer gets its next message only after it has answered all others.
-    pub(crate) fn waits_until_idle(&self, id: ConsumerId) -> bool {
-        self.consumers.get(&id).is_some_and(|it| it.is_isolated && !it.is_idle())
-    }
-
-    /// Wakes the consumers whose last pull has limited them to one message.
-    pub(crate) fn wake_isolated(&self, wakes: &mut Wakes) {
-        for consumer in self.consumers.values().filter(|it| it.is_isolated) {
-            wakes.push(&consumer.signal);
-        }
-    }
-
     /// As [`answered`](Self::answered), for an answer that shows that the consumer does not hang.
     #[inline]
     fn answered_itself(
@@ -456,6 +461,8 @@ impl Consumers {
             }
         }
         if ready > 0 {
+            consumer.timed_out_at = Some(now.mono);
+            self.are_canaries_chosen = false;
             self.wait_queue.put_last(consumer, consumer.rank.max(LATE));
             // The consumer has credit again, and may be the only one to take these messages.
             match consumer.wait_state {
@@ -520,6 +527,11 @@ pub(crate) struct Consumer {
     can_listen: bool,
     /// The time of its last FIN or REQ.
     answered_at: Option<Moment>,
+    /// When it has last let a message time out.
+    timed_out_at: Option<Moment>,
+    /// `None` unless a gateway reports it.
+    worker_state: Option<WorkerState>,
+    is_canary: bool,
     /// The end of its last hold.
     held_until: Moment,
     rdy: u64,
@@ -559,6 +571,9 @@ impl Consumer {
             is_stuck: false,
             can_listen: false,
             answered_at: None,
+            timed_out_at: None,
+            worker_state: None,
+            is_canary: false,
             held_until: Moment::default(),
             rdy: 0,
             in_flight: 0,
@@ -591,9 +606,16 @@ impl Consumer {
         self.in_flight + self.rejected == 0
     }
 
-    /// Whether its worker is known to have exactly one message, from whichever node.
-    pub(crate) fn has_one_message(&self) -> bool {
-        self.in_flight + self.rejected == 1 && !self.signal.is_shared()
+    pub(crate) const fn worker_state(&self) -> Option<WorkerState> {
+        self.worker_state
+    }
+
+    pub(crate) const fn is_canary(&self) -> bool {
+        self.is_canary
+    }
+
+    pub(crate) const fn has_one_message(&self) -> bool {
+        self.in_flight + self.rejected == 1
     }
 
     pub(crate) fn polls(&self) -> bool {
@@ -930,10 +952,6 @@ pub trait Signal: Send + Sync {
     }
     /// Whether the consumer is connected to several nodes through a gateway, and counts at another.
     fn is_counted_elsewhere(&self) -> bool {
-        false
-    }
-    /// Whether the consumer is behind a gateway, and may have messages of other nodes too.
-    fn is_shared(&self) -> bool {
         false
     }
 }

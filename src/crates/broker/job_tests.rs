@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use self::bench::{Bench, Job};
 use crate::edge_tests::{MINUTE, NOW, later};
-use crate::{Backoff, ConsumerId, DeadReason, Rules};
+use crate::{Backoff, ConsumerId, DeadReason, Rules, WorkerState};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -235,18 +235,89 @@ fn one_lost_connection_slows_nobody_down() {
     assert_eq!(bench.jobs().len(), 50);
 }
 
-#[test]
-fn a_busy_worker_goes_on_as_soon_as_another_has_taken_the_last_suspect() {
-    let mut bench = working(attempts(2), 1, 2);
-    bench.connect(2, 9);
+/// A channel in which a crash has left five suspects.
+fn with_suspects() -> Bench {
+    let mut bench = working(attempts(2), 5, 5);
     bench.jobs();
     bench.disconnect(1);
-    bench.publish(3, 0);
-    assert!(bench.jobs().is_empty());
+    bench
+}
 
+fn set_worker_state(bench: &mut Bench, worker: u64, state: WorkerState) {
+    bench.with(|topic, _, _| topic.set_worker_state("c", ConsumerId(worker), state));
+}
+
+#[test]
+fn one_worker_tries_the_suspects_while_the_others_go_on_at_full_speed() {
+    let mut bench = with_suspects();
+    bench.connect(2, 9);
     bench.connect(3, 9);
-    let got = Vec::from_iter(bench.jobs().iter().map(|job| (job.worker, job.attempts)));
-    assert_eq!(got, [(3, 2), (2, 1), (2, 1), (2, 1)]);
+    let mut suspect = bench.job();
+    bench.publish(20, 0);
+    assert_eq!(Vec::from_iter(bench.jobs().iter().map(|job| job.worker)), [3; 9]);
+
+    for _ in 0..4 {
+        bench.finish(&suspect);
+        suspect = bench.job();
+        assert_eq!((suspect.worker, suspect.attempts), (2, 2));
+    }
+    bench.finish(&suspect);
+    assert_eq!(bench.jobs().len(), 9);
+}
+
+#[test]
+fn another_worker_takes_the_suspects_if_the_first_hangs_backs_off_or_leaves() {
+    let mut bench = with_suspects();
+    for worker in 2..6 {
+        bench.connect(worker, 9);
+    }
+    assert_eq!(bench.job().worker, 2);
+    bench.pass(MINUTE);
+    assert_eq!(bench.job().worker, 3);
+    bench.set_ready(3, 0);
+    assert_eq!(bench.job().worker, 4);
+    bench.disconnect(4);
+    assert_eq!(bench.job().worker, 5);
+}
+
+#[test]
+fn the_suspects_wait_for_the_oldest_worker_of_the_gateways_wherever_its_credit_is() {
+    let mut bench = with_suspects();
+    for (worker, seniority) in [(2, 20), (3, 10)] {
+        bench.connect(worker, 0);
+        set_worker_state(&mut bench, worker, WorkerState::Ready { seniority });
+    }
+    bench.set_ready(2, 9);
+    assert!(bench.jobs().is_empty());
+    assert!(bench.with(|topic, _, _| topic.listen("c", ConsumerId(3))));
+}
+
+#[test]
+fn the_end_of_a_gateway_makes_no_suspects_and_its_stop_no_backoff() {
+    let ready = WorkerState::Ready { seniority: 0 };
+    for (state, wait) in [(WorkerState::Dismissed, Duration::ZERO), (ready, 11 * SECOND)] {
+        let mut bench = working(Rules { max_attempts: Some(2), ..backoff() }, 5, 5);
+        bench.jobs();
+        set_worker_state(&mut bench, 1, state);
+        bench.disconnect(1);
+        bench.connect(2, 5);
+        bench.pass(wait);
+        assert_eq!(bench.jobs().len(), 5);
+    }
+}
+
+#[test]
+fn a_free_place_in_flight_goes_to_the_workers_in_turn() {
+    let mut bench = working(Rules { max_in_flight: Some(1), ..Rules::default() }, 9, 30);
+    bench.connect(2, 9);
+    bench.connect(3, 9);
+    let mut counts = [0; 3];
+    for _ in 0..21 {
+        let job = bench.job();
+        counts[job.worker as usize - 1] += 1;
+        bench.finish(&job);
+    }
+    assert!(counts.iter().all(|count| *count >= 6), "{counts:?}");
 }
 
 #[test]

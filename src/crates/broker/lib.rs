@@ -91,6 +91,7 @@ mod twin_tests;
 mod unsaved;
 #[cfg(test)]
 mod work_tests;
+mod worker_state;
 
 pub use backoff::Backoff;
 pub use channel::Channel;
@@ -136,3 +137,4 @@ pub use topic::seek::{Moved, Seek, Target};
 pub use topic::stats::{ChannelStats, ConsumerStats, TopicStats};
 pub use topic::subscription::{SubscribeError, Unsubscribed};
 pub use topic::{Deleted, PublishError, Settings, Topic, Wakes};
+pub use worker_state::WorkerState;

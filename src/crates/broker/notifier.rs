@@ -12,8 +12,8 @@ pub struct Notifier {
     has_notified: bool,
     /// Whether a message was announced, and neither one nor an idle notification has followed.
     owes_message: bool,
-    /// What the consumer was last told about [`Pulled::is_isolated`].
-    is_isolated: bool,
+    /// What the consumer was last told about [`Pulled::is_isolated`]; `None` if it is not told.
+    is_isolated: Option<bool>,
 }
 
 impl Notifier {
@@ -49,10 +49,15 @@ impl Notifier {
         self.owes_message = is_announced;
     }
 
+    /// Notes that the consumer is a gateway which can isolate its worker.
+    pub fn enable_isolation(&mut self) {
+        self.is_isolated.get_or_insert(false);
+    }
+
     /// The new value of [`Pulled::is_isolated`], if it has changed. A gateway must get it before
     /// the messages of the pull.
     pub fn isolation_change(&mut self, pulled: &Pulled) -> Option<bool> {
-        let before = std::mem::replace(&mut self.is_isolated, pulled.is_isolated);
+        let before = std::mem::replace(self.is_isolated.as_mut()?, pulled.is_isolated);
         mutant!(GatewayIsolatesNothing, return None);
         (before != pulled.is_isolated).then_some(pulled.is_isolated)
     }

@@ -2,15 +2,17 @@
 //! finished.
 
 mod changes;
+mod requeued;
 mod turns;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use grapevine_protocol::Moment;
 use grapevine_storage::{LogId, Position};
 
 pub(crate) use self::changes::{Changes, Slot};
+use self::requeued::Requeued;
 use crate::clock::{Due, Now};
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
@@ -106,7 +108,23 @@ impl PendingMessages {
         self.note(Slot::InFlight(id));
     }
 
-    /// The first message that is ready again.
+    /// The number of ready messages that must be delivered alone.
+    pub(crate) fn suspects_len(&self) -> usize {
+        self.ready.suspects_len()
+    }
+
+    pub(crate) fn first_suspect(&self) -> Option<&PendingMessage> {
+        self.ready.first_suspect()
+    }
+
+    /// Makes that one the [first ready](Self::first_ready) message. Returns its id.
+    pub(crate) fn advance_suspect(&mut self) -> Option<u64> {
+        let number = self.ready.advance_suspect()?;
+        self.note(Slot::Ready(number));
+        self.first_ready().map(|pending| pending.id)
+    }
+
+    /// The first message that is ready again, of those that any consumer may get.
     pub(crate) fn first_ready(&self) -> Option<&PendingMessage> {
         self.ready.first()
     }
@@ -167,8 +185,14 @@ impl PendingMessages {
     }
 
     /// Takes the channel's `max_attempts`.
-    pub(crate) const fn set_attempts_max(&mut self, attempts_max: Option<u16>) {
+    pub(crate) fn set_attempts_max(&mut self, attempts_max: Option<u16>) {
         self.attempts_max = attempts_max;
+        if attempts_max.is_none() && self.suspects_len() > 0 {
+            self.changes.write_all(); // they get new numbers
+            for pending in self.ready.take_all() {
+                self.ready.push(PendingMessage { is_suspect: false, ..pending });
+            }
+        }
     }
 
     /// The attempts of the message in `slot`, for the journal and the replicas. A last attempt
@@ -198,10 +222,11 @@ impl PendingMessages {
         let mut taken = Vec::from_iter(deferred.map(|(_, (pending, _))| pending));
         if self.ready.iter().any(|(_, pending)| is_taken(pending)) {
             self.changes.write_all(); // the others get new numbers
-            for _ in 0..self.ready.len() {
-                match self.ready.pop() {
-                    Some(pending) if !is_taken(&pending) => drop(self.ready.push_back(pending)),
-                    pending => taken.extend(pending),
+            for pending in self.ready.take_all() {
+                if is_taken(&pending) {
+                    taken.push(pending);
+                } else {
+                    self.ready.push(pending);
                 }
             }
         }
@@ -239,7 +264,7 @@ impl PendingMessages {
 
     /// Forgets everything.
     pub(crate) fn clear(&mut self) {
-        self.ready.clear();
+        drop(self.ready.take_all());
         self.deferred.clear();
         self.in_flight.clear();
         for key_queues in self.key_queues.iter_mut() {
@@ -427,72 +452,4 @@ impl PendingMessages {
 
 const fn key(pending: &PendingMessage, due: Due) -> (Moment, LogId, u64) {
     (due.moment(), pending.log_id, pending.position.seq)
-}
-
-/// First in, first out, except that suspects come first. Each message has a number to find it by.
-#[derive(Debug)]
-pub(crate) struct Requeued {
-    messages: VecDeque<PendingMessage>,
-    /// The number of the first message.
-    first: u64,
-}
-
-impl Default for Requeued {
-    fn default() -> Self {
-        // The numbers grow in both directions.
-        Self { messages: VecDeque::new(), first: u64::MAX / 2 }
-    }
-}
-
-impl Requeued {
-    /// Adds a message. Returns its number.
-    pub(crate) fn push(&mut self, pending: PendingMessage) -> u64 {
-        if !pending.is_suspect {
-            return self.push_back(pending);
-        }
-        self.messages.push_front(pending);
-        self.first -= 1;
-        self.first
-    }
-
-    fn push_back(&mut self, pending: PendingMessage) -> u64 {
-        self.messages.push_back(pending);
-        self.first + self.messages.len() as u64 - 1
-    }
-
-    /// Takes out the first message.
-    pub(crate) fn pop(&mut self) -> Option<PendingMessage> {
-        let pending = self.messages.pop_front()?;
-        self.first += 1;
-        Some(pending)
-    }
-
-    pub(crate) fn first(&self) -> Option<&PendingMessage> {
-        self.messages.front()
-    }
-
-    /// The message with this number, if it is still there.
-    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut PendingMessage> {
-        let index = number.checked_sub(self.first)?;
-        self.messages.get_mut(usize::try_from(index).ok()?)
-    }
-
-    /// All messages with their numbers.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &PendingMessage)> {
-        (self.first..).zip(&self.messages)
-    }
-
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut PendingMessage> {
-        self.messages.iter_mut()
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.messages.len()
-    }
-
-    /// Removes all messages.
-    pub(crate) fn clear(&mut self) {
-        self.first += self.messages.len() as u64;
-        self.messages = VecDeque::new();
-    }
 }

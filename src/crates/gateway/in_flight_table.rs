@@ -209,6 +209,11 @@ impl InFlightTable {
         self.delivered.len() == 1
     }
 
+    /// Whether the client asks for messages.
+    pub const fn is_ready(&self) -> bool {
+        self.client_ready > 0 && !self.is_closing
+    }
+
     /// How many messages the client may have.
     fn ready(&self) -> usize {
         if self.isolating.is_empty() { self.client_ready } else { self.client_ready.min(1) }

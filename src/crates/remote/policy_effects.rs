@@ -146,7 +146,7 @@ impl Effects {
     }
 
     /// Says which backlogs the change moves to one node.
-    fn move_to_homes(&self) -> Option<String> {
+    pub fn move_to_homes(&self) -> Option<String> {
         (!self.moving.names.is_empty()).then(|| {
             format!(
                 "a limit for the whole cluster gives {} a home, so up to {} will move to one node \

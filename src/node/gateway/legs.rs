@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use grapevine_broker::Signal as _;
+use grapevine_broker::{Signal as _, WorkerState};
 use grapevine_client::{ClientError as LegError, Nodes};
 use grapevine_gateway::{InFlightTable, NodeId, Step, UNLISTED_IDLE_MAX};
 use grapevine_net::task::{self, Tasks};
@@ -82,6 +82,8 @@ pub(crate) struct Legs {
     is_closing: bool,
     is_stopping: bool,
     client: Arc<Client>,
+    /// When it has subscribed, in Unix nanoseconds.
+    seniority: u64,
     timer: Pin<Box<Sleep>>,
     armed: Moment,
     counted: Counted,
@@ -157,6 +159,7 @@ impl Legs {
             is_closing: false,
             is_stopping: false,
             client: Arc::clone(client),
+            seniority: grapevine_clock::wall_ns().cast_unsigned(),
             timer: Box::pin(sleep(Duration::ZERO)),
             armed: Moment::MAX,
             counted: Counted {
@@ -215,6 +218,7 @@ impl Legs {
                     self.set_ready(count);
                     return is_shared;
                 }
+                Answer::Worker(_) => return is_shared,
                 Answer::Finish(id) => (Verb::Fin, id, self.in_flight_table.answered(id, now)),
                 Answer::Requeue(id, _) | Answer::Unseen(id) => {
                     (Verb::Req, id, self.in_flight_table.answered(id, now))
@@ -286,13 +290,20 @@ impl Legs {
         self.in_flight_table.end();
     }
 
-    /// Tells the nodes if the client's one message is to blame for the end of its connection.
+    /// Tells the nodes why the client's connection has ended.
     pub(crate) fn note_client_lost(&mut self) {
-        // A gateway that stops has closed the connection itself.
-        if self.in_flight_table.has_one_message() && !self.gateway.is_stopping() {
-            for leg in self.legs.values_mut() {
-                leg.set_shared(false);
-            }
+        self.report_worker(if self.gateway.is_stopping() {
+            WorkerState::Dismissed
+        } else if self.in_flight_table.has_one_message() {
+            WorkerState::LostWithOne
+        } else {
+            WorkerState::Lost
+        });
+    }
+
+    fn report_worker(&mut self, state: WorkerState) {
+        for leg in self.legs.values_mut() {
+            leg.set_worker_state(state);
         }
     }
 
@@ -351,6 +362,9 @@ impl Legs {
         for id in Vec::from_iter(idle) {
             self.lose(id, "it is not listed", now);
         }
+        let ready = WorkerState::Ready { seniority: self.seniority };
+        let is_ready = self.in_flight_table.is_ready();
+        self.report_worker(if is_ready { ready } else { WorkerState::NotReady });
         self.settle(output);
         for (place, leg) in self.legs.values_mut().enumerate() {
             // The client counts at the node of its oldest leg.

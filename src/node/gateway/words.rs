@@ -1,5 +1,7 @@
 //! The words that a leg adds to its commands. Stock nsqds and older releases ignore them.
 
+use grapevine_broker::WorkerState;
+
 /// After `SUB topic channel`: the leg asks the node for its own messages alone.
 pub(crate) const NODE_SCOPE: &[u8] = b"scope=node";
 
@@ -12,14 +14,45 @@ pub(crate) const NOT_COUNTED: &[u8] = b"counted=false";
 /// After `NOP`: the client counts at this node again.
 pub(crate) const COUNTED: &[u8] = b"counted=true";
 
-/// After `NOP`: the client may have messages of other nodes too. The leg understands [`ISOLATE`].
-pub(crate) const SHARED: &[u8] = b"shared=true";
-
-/// After `NOP`: the client is gone, and it had only one message.
-pub(crate) const NOT_SHARED: &[u8] = b"shared=false";
-
-/// A response to such a leg: its client must have one message at a time, from all nodes together.
+/// A response to a leg that reports its worker: that must have one message at a time, from all
+/// nodes together.
 pub(crate) const ISOLATE: &[u8] = b"_isolate_";
 
 /// The response that ends [`ISOLATE`].
 pub(crate) const END_ISOLATION: &[u8] = b"_end_isolation_";
+
+/// After `NOP`: the state of the worker behind the leg.
+pub(crate) fn of_worker(state: WorkerState) -> String {
+    match state {
+        WorkerState::Ready { seniority } => format!("worker=ready:{seniority}"),
+        WorkerState::NotReady => "worker=not_ready".to_owned(),
+        WorkerState::LostWithOne => "worker=lost_with_one".to_owned(),
+        WorkerState::Lost => "worker=lost".to_owned(),
+        WorkerState::Dismissed => "worker=dismissed".to_owned(),
+    }
+}
+
+/// Reads the word of [`of_worker`].
+pub(crate) fn worker_in(words: &[u8]) -> Option<WorkerState> {
+    Some(match str::from_utf8(words).ok()?.strip_prefix("worker=")? {
+        "not_ready" => WorkerState::NotReady,
+        "lost_with_one" => WorkerState::LostWithOne,
+        "lost" => WorkerState::Lost,
+        "dismissed" => WorkerState::Dismissed,
+        other => WorkerState::Ready { seniority: other.strip_prefix("ready:")?.parse().ok()? },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_of_a_worker_is_read_as_it_was_written() {
+        use WorkerState::{Dismissed, Lost, LostWithOne, NotReady, Ready};
+        for state in [Ready { seniority: u64::MAX }, NotReady, LostWithOne, Lost, Dismissed] {
+            assert_eq!(worker_in(of_worker(state).as_bytes()), Some(state));
+        }
+        assert_eq!(worker_in(b"worker=of_a_later_release"), None);
+    }
+}

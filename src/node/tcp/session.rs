@@ -380,8 +380,8 @@ impl Session {
                 Answer::Ready(count)
             }
             Command::Nop => {
-                self.note_words_of_leg();
-                return Ok(());
+                let Some(answer) = self.take_words_of_leg() else { return Ok(()) };
+                answer
             }
             other => {
                 if !is_publish {

@@ -186,6 +186,19 @@ impl Watched {
         (is_at_work || has_just_ended) && self.rates.finished_lately() <= LONG_JOBS_LATELY_MAX
     }
 
+    /// The seconds that the backlog of a throttled channel needs.
+    fn time_at_limits(&self) -> Option<u64> {
+        let limit = self.gauge.max_rate.map(|rate| rate.interval().as_secs_f64().recip());
+        let per_second = match limit {
+            // The last seconds say little about a rate of a few messages a minute.
+            Some(limit) if limit < 1.0 => limit,
+            Some(limit) => limit.min(self.rates.finished()),
+            None => self.rates.finished(),
+        };
+        let is_known = self.gauge.is_throttled && per_second > 0.0;
+        is_known.then(|| (self.gauge.waiting as f64 / per_second).ceil() as u64)
+    }
+
     fn queue(&self, topic: &str, now: Now) -> Queue {
         let gauge = &self.gauge;
         let growth = match now.mono.since(self.waits_since) < BURST_TIME_MAX {
@@ -216,8 +229,9 @@ impl Watched {
             polled: gauge.is_polled,
             full: gauge.is_full,
             paused: gauge.is_paused,
+            suspects: gauge.suspects,
             throttled: gauge.is_throttled,
-            max_rate: gauge.max_rate.map_or(0.0, |rate| rate.interval().as_secs_f64().recip()),
+            throttled_for: self.time_at_limits().unwrap_or(0),
             failing: gauge.failing.map(failing),
             dead_in_a_row: self.dead_in_a_row(now.mono),
             blocks_all: gauge.reads_no_further && !blocking.is_empty(),

@@ -144,6 +144,11 @@ impl JobLedger {
         *crashes
     }
 
+    /// Forgets the deliveries of a connection whose gateway stops. That is no failure of its jobs.
+    pub(crate) fn dismissed(&mut self, conn: Subscription) {
+        self.attempts.retain(|_, it| it.to != conn || matches!(it.state, State::Requeued { .. }));
+    }
+
     /// Notes that a node has lost a connection.
     pub(crate) fn hung_up(&mut self, conn: Subscription, now: Now) {
         let of_conn = self.attempts.values_mut().filter(|attempt| attempt.to == conn);

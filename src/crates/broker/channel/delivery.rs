@@ -69,15 +69,15 @@ impl Channel {
     ) -> io::Result<Pulled> {
         let PullSource { logs, keeps_bodies, steps, key_check, reads } = source;
         self.expire(now, wakes);
-        if let Some(throttle) = &mut self.throttle {
-            throttle.renew(now.mono);
-        }
-        let Some((mut taker, share)) = self.consumers.begin_pull(consumer, self.waiting()) else {
+        self.review_canaries(wakes);
+        self.begin_throttled_pull(consumer, now, wakes);
+        let waiting = self.waiting_for(consumer);
+        let Some((mut taker, share)) = self.consumers.begin_pull(consumer, waiting) else {
             return Ok(Pulled::default());
         };
         let credit = self.credit_of(&taker);
-        // The fill switches this, and so begins with the suspect for which all others wait.
-        self.is_turn_of_new |= self.has_ready_suspect();
+        // The fill switches this, and so begins with a suspect.
+        self.is_turn_of_new |= taker.is_canary();
         let mut filling = Filling {
             now,
             left: credit.min(share).min(limits.messages_max),
@@ -109,17 +109,16 @@ impl Channel {
         let is_ready = self.credit_of(&taker) > 0;
         let is_isolated = self.isolates(&taker);
         taker.set_isolated(is_isolated);
-        self.has_isolated_all |= is_isolated && self.has_ready_suspect();
-        self.end_isolation(wakes);
         let rank = self.consumers.end_pull(taker, count);
+        self.review_canaries(wakes);
         result?;
         let left = self.waiting();
         let skips_wake = mutant!(SkipsWakeOnFreePlace) && self.has_throttle();
         if left > 0 && !self.consumers.has_woken() && !skips_wake {
             self.wake_for(left, wakes);
         }
-        let has_more = is_ready && self.consumers.has_share(rank, left);
-        if self.pending.ready_len() == 0 && self.consumers.restore_ranks() {
+        let has_more = is_ready && self.consumers.has_share(rank, self.waiting_for(consumer));
+        if self.pending.first_ready().is_none() && self.consumers.restore_ranks() {
             // Nobody has woken the held consumers for the other messages.
             self.wake_for(left, wakes);
         }
@@ -447,7 +446,14 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
         let stop_at = self.left.saturating_sub(count);
-        while self.wants_more() && self.left > stop_at && channel.pending.ready_len() > 0 {
+        while self.wants_more() && self.left > stop_at {
+            if self.consumer.is_canary()
+                && let Some(id) = channel.pending.advance_suspect()
+            {
+                self.consumer.note_suspect(id);
+            } else if channel.pending.first_ready().is_none() {
+                break;
+            }
             channel.is_dirty = true;
             self.redeliver(channel, logs, deliver)?;
         }
@@ -653,14 +659,6 @@ impl Filling<'_> {
         if pending.body.is_none() && channel.is_elsewhere(&pending) {
             channel.pending.take_ready();
             return Ok(());
-        }
-        if pending.is_suspect && channel.isolates(self.consumer) {
-            // With `in_order`, a suspect can become ready in the middle of a pull.
-            self.left = u64::from(self.consumer.is_idle());
-            if self.left == 0 {
-                return Ok(());
-            }
-            self.consumer.note_suspect(pending.id);
         }
         let is_handed_over = channel.cursors.is_handed_over(pending.log_id);
         if !is_handed_over

@@ -3,51 +3,70 @@
 //!
 //! Any of the messages of a lost connection may have caused the loss. So the loss ends the last
 //! attempt of a message only if the worker had no other one. To get there, such messages become
-//! *suspects*, which are delivered alone: while a suspect is ready, each consumer gets one message
-//! at a time, and a consumer that has a suspect gets no other message.
+//! *suspects*, which are delivered alone. They go to a few consumers, the *canaries*, which get one
+//! message at a time meanwhile. The other consumers go on at full speed.
 //!
 //! A gateway's worker also has messages of other nodes. [`Pulled::is_isolated`] tells the gateway
-//! to keep these away, and [`Signal::is_shared`] says whether it had any in the end.
+//! to keep these away, and its [`WorkerState`] says whether the worker had any in the end.
 //!
 //! Being a suspect is not saved. After a restart or a failover, that costs one more crash.
 //!
 //! [`Pulled::is_isolated`]: crate::Pulled::is_isolated
-//! [`Signal::is_shared`]: crate::Signal::is_shared
 
 use super::Channel;
 use crate::consumers::Consumer;
-use crate::{ConsumerId, Now, Wakes};
+use crate::{ConsumerId, Now, Wakes, WorkerState};
 
 /// The attempt from which on a message is delivered alone after a lost connection, unless its last
-/// attempt comes sooner. One loss is usually a deployment, and should not slow the channel down.
+/// attempt comes sooner. One loss is usually a deployment, and should not slow a worker down.
 const FIRST_ISOLATED_ATTEMPT: u16 = 3;
 
-/// What the end of a connection says about the messages that it held.
+/// Why a connection has ended, as far as that concerns its messages.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Blame {
-    /// The worker had this message alone.
-    Certain,
-    /// The worker had other messages too, or may have had.
-    Possible,
-    /// The node has closed the connection, because it stops.
-    None,
+pub(super) enum Disconnect {
+    /// The worker is gone, and it had one message.
+    WorkerWithOne,
+    /// The worker is gone, and it had several.
+    WorkerWithSeveral,
+    /// The gateway is gone without a word about its worker.
+    Gateway,
+    /// This node or the gateway stops.
+    Stop,
+}
+
+impl Disconnect {
+    pub(super) const fn of(consumer: &Consumer) -> Self {
+        match consumer.worker_state() {
+            None if consumer.has_one_message() => Self::WorkerWithOne,
+            Some(WorkerState::LostWithOne) => Self::WorkerWithOne,
+            None | Some(WorkerState::Lost) => Self::WorkerWithSeveral,
+            Some(WorkerState::Ready { .. } | WorkerState::NotReady) => Self::Gateway,
+            Some(WorkerState::Dismissed) => Self::Stop,
+        }
+    }
 }
 
 impl Channel {
+    pub(crate) fn set_worker_state(&mut self, consumer: ConsumerId, state: WorkerState) {
+        self.consumers.set_worker_state(consumer, state);
+    }
+
     /// Takes back a message whose connection has ended.
-    pub(super) fn take_back_lost(&mut self, id: u64, from: ConsumerId, blame: Blame, now: Now) {
+    pub(super) fn take_back_lost(&mut self, id: u64, from: ConsumerId, why: Disconnect, now: Now) {
         let Ok(entry) = self.pending.owned(id, from) else { return };
         let message = &mut entry.pending;
-        let mut is_failure = blame != Blame::None;
+        let mut is_failure = why != Disconnect::Stop;
         if let Some(attempts_max) = self.rules.max_attempts
             && !mutant!(CrashEndsAllJobs)
         {
-            if message.attempts >= attempts_max && blame != Blame::Certain {
+            if message.attempts >= attempts_max && why != Disconnect::WorkerWithOne {
                 message.attempts = attempts_max - 1;
                 is_failure = false;
             }
-            let first_isolated = FIRST_ISOLATED_ATTEMPT.min(attempts_max);
-            message.is_suspect = (first_isolated - 1..attempts_max).contains(&message.attempts);
+            if matches!(why, Disconnect::WorkerWithOne | Disconnect::WorkerWithSeveral) {
+                let first_isolated = FIRST_ISOLATED_ATTEMPT.min(attempts_max);
+                message.is_suspect = (first_isolated - 1..attempts_max).contains(&message.attempts);
+            }
         }
 
         if is_failure {
@@ -57,30 +76,34 @@ impl Channel {
         }
     }
 
-    /// Whether the next redelivery is of a suspect. They come before all others.
-    pub(super) fn has_ready_suspect(&self) -> bool {
-        self.pending.first_ready().is_some_and(|message| message.is_suspect)
-    }
-
     /// Whether a consumer may have only one message now.
     #[inline] // for each pull
     pub(super) fn isolates(&self, consumer: &Consumer) -> bool {
+        let is_next = consumer.is_canary() && self.pending.suspects_len() > 0;
         // A consumer that polls stands for many workers.
-        self.rules.max_attempts.is_some()
-            && (self.has_ready_suspect() || consumer.has_suspect(self.pending.in_flight()))
-            && !consumer.polls()
+        (is_next || consumer.has_suspect(self.pending.in_flight())) && !consumer.polls()
     }
 
-    /// Whether consumers still take one message at a time for a suspect that is gone.
-    pub(crate) fn is_isolation_over(&self) -> bool {
-        self.has_isolated_all && !self.has_ready_suspect()
+    /// The number of messages that this consumer can get now.
+    pub(super) fn waiting_for(&self, consumer: ConsumerId) -> u64 {
+        if self.consumers.is_canary(consumer) { self.waiting() } else { self.waiting_for_any() }
     }
 
-    /// Wakes those consumers, which are in no wait queue while they have a message.
-    pub(super) fn end_isolation(&mut self, wakes: &mut Wakes) {
-        if self.is_isolation_over() {
-            self.has_isolated_all = false;
-            self.consumers.wake_isolated(wakes);
+    /// The number of messages that any consumer can get now.
+    pub(super) fn waiting_for_any(&self) -> u64 {
+        self.deliverable().saturating_sub(self.pending.suspects_len() as u64).min(self.allowance())
+    }
+
+    /// Whether the canaries must be chosen anew, or are no longer needed.
+    #[inline] // for each publish
+    pub(crate) fn has_outdated_canaries(&self) -> bool {
+        self.consumers.are_canaries_outdated(self.pending.suspects_len() > 0)
+    }
+
+    #[inline] // for each publish
+    pub(super) fn review_canaries(&mut self, wakes: &mut Wakes) {
+        if self.has_outdated_canaries() {
+            self.consumers.choose_canaries(self.pending.suspects_len() > 0, wakes);
         }
     }
 }

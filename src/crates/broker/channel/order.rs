@@ -187,7 +187,7 @@ impl Channel {
     /// yet to pull.
     pub(crate) fn wake_for_free_keys(&mut self, wakes: &mut Wakes) {
         mutant!(SkipsWakeOnFreeKey, return);
-        self.end_isolation(wakes);
+        self.review_canaries(wakes);
         if !self.consumers.has_woken() && self.waiting() > 0 {
             self.wake_for(self.waiting(), wakes);
         }

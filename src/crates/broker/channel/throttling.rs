@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Channel;
-use crate::{Now, Wakes};
+use crate::{ConsumerId, Now, Wakes};
 
 impl Channel {
     pub(crate) const fn has_throttle(&self) -> bool {
@@ -28,6 +28,25 @@ impl Channel {
             self.wake_for(self.waiting(), wakes);
         }
         self.note_throttling(now);
+    }
+
+    /// Renews the allowance, and offers it to the consumers that have waited longest. Otherwise one
+    /// consumer would take each place that it frees, and the others would stay idle.
+    #[inline] // for each pull
+    pub(super) fn begin_throttled_pull(
+        &mut self,
+        consumer: ConsumerId,
+        now: Now,
+        wakes: &mut Wakes,
+    ) {
+        let Some(throttle) = &mut self.throttle else { return };
+        throttle.renew(now.mono);
+        mutant!(SkipsWakeOnFreePlace, return);
+        // A consumer that polls is in no wait queue, and would never get its turn.
+        let is_scarce = self.allowance() < self.deliverable() && !self.consumers.polls(consumer);
+        if is_scarce && !self.consumers.has_woken() {
+            self.wake_for(self.waiting(), wakes);
+        }
     }
 
     /// Counts the deliveries of a pull.

@@ -53,7 +53,7 @@ impl PendingMessages {
             begin(pending);
             forget_key(pending);
         }
-        let mut ready = Vec::from_iter(std::iter::from_fn(|| self.ready.pop()));
+        let mut ready = Vec::from_iter(self.ready.take_all());
         ready.sort_by_key(|pending| pending.id);
         for pending in ready {
             key_queues.push(PendingMessage { turn: Turn::Waits, ..pending });

@@ -56,6 +56,8 @@ pub struct Gauge {
     pub is_full: bool,
     /// Whether `max_rate` or `max_in_flight` is what keeps its messages waiting.
     pub is_throttled: bool,
+    /// Waiting messages that are delivered alone, because one of them may crash its worker.
+    pub suspects: u64,
     /// Its `max_rate`.
     pub max_rate: Option<Rate>,
     /// Whether it is paused.

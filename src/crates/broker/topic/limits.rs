@@ -58,7 +58,10 @@ impl<D: Disk> Topic<D> {
             if channel.is_ordered() && (change.has_new_key || !was_ordered) {
                 channel.check_pending_keys(self.keys.check());
             }
-            if has_waited_for_answers || channel.waits_for_answers() {
+            if has_waited_for_answers
+                || channel.waits_for_answers()
+                || channel.has_outdated_canaries()
+            {
                 self.freed.push(name.clone());
             }
         }

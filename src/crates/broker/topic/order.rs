@@ -134,7 +134,7 @@ impl<D: Disk> Topic<D> {
             if channel.is_ordered() {
                 channel.sweep_key_queues(now, &self.settings);
             }
-            if channel.has_free_key() || channel.is_isolation_over() {
+            if channel.has_free_key() || channel.has_outdated_canaries() {
                 self.freed.push(name.clone());
             }
         }

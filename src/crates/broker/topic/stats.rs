@@ -84,8 +84,8 @@ pub struct ConsumerStats {
     pub finish_count: u64,
     /// REQs.
     pub requeue_count: u64,
-    /// Whether it gets no messages for a moment, because it hangs and others may be idle, or
-    /// because a job that may crash it must be delivered alone.
+    /// Whether messages may pass it by for a moment. It hangs and others may be idle, or a job
+    /// that may crash a worker must be delivered alone.
     pub is_held: bool,
     /// See [`Signal::is_counted_elsewhere`](crate::Signal::is_counted_elsewhere).
     pub is_counted_elsewhere: bool,

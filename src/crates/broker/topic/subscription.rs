@@ -6,7 +6,7 @@ use grapevine_storage::Disk;
 
 use crate::clock::Now;
 use crate::topic::{Topic, Wakes};
-use crate::{Channel, ConsumerId, ConsumerSettings, Unanswered};
+use crate::{Channel, ConsumerId, ConsumerSettings, Unanswered, WorkerState};
 
 /// A refused SUB. `Display` gives the text after `E_SUB_FAILED SUB failed`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -84,6 +84,13 @@ impl<D: Disk> Topic<D> {
     pub fn set_ready(&mut self, channel: &str, consumer: ConsumerId, rdy: u64) {
         if let Some(it) = self.channels.get_mut(channel) {
             it.set_ready(consumer, rdy);
+        }
+    }
+
+    /// Notes what a gateway says about the worker behind this consumer.
+    pub fn set_worker_state(&mut self, channel: &str, consumer: ConsumerId, state: WorkerState) {
+        if let Some(it) = self.channels.get_mut(channel) {
+            it.set_worker_state(consumer, state);
         }
     }
 

@@ -1,5 +1,6 @@
 //! One connection of a client to a node.
 
+use grapevine_broker::WorkerState;
 use grapevine_client::Wire;
 use grapevine_gateway::UNLISTED_IDLE_MAX;
 use grapevine_protocol::frame::{self, Frame};
@@ -8,7 +9,7 @@ use tokio::time::timeout;
 
 use super::LEG_TIMEOUT;
 use crate::gateway::Connected;
-use crate::gateway::words::{COUNTED, NOT_COUNTED, NOT_SHARED, SHARED, UNSEEN};
+use crate::gateway::words::{COUNTED, NOT_COUNTED, UNSEEN, of_worker};
 use crate::tcp::session::Answer;
 
 /// A subscribed connection.
@@ -18,6 +19,8 @@ pub(super) struct Leg {
     is_listed: bool,
     /// Whether the client counts at its node, in `/stats` and the metrics.
     is_counted: bool,
+    /// What the node was last told about the client.
+    worker_state: Option<WorkerState>,
     /// Whether the node has confirmed CLS.
     is_closed: bool,
     /// The time of its last message.
@@ -26,7 +29,14 @@ pub(super) struct Leg {
 
 impl Leg {
     pub(super) const fn new(to: Connected, is_listed: bool, now: Moment) -> Self {
-        Self { to, is_listed, is_counted: true, is_closed: false, active_at: now }
+        Self {
+            to,
+            is_listed,
+            is_counted: true,
+            worker_state: None,
+            is_closed: false,
+            active_at: now,
+        }
     }
 
     /// What its node is listed as.
@@ -67,10 +77,11 @@ impl Leg {
         }
     }
 
-    /// Tells the node whether the client may have other messages beside one of that node.
-    pub(super) fn set_shared(&mut self, is_shared: bool) {
-        if self.is_to_grapevine() {
-            self.send_words(if is_shared { SHARED } else { NOT_SHARED });
+    /// Tells the node the state of the client, if that has changed.
+    pub(super) fn set_worker_state(&mut self, state: WorkerState) {
+        let before = self.worker_state.replace(state);
+        if before != Some(state) && self.is_to_grapevine() {
+            self.send(Answer::Worker(state));
         }
     }
 
@@ -92,6 +103,7 @@ impl Leg {
                 request::req(commands, id, 0);
                 request::add_words(commands, at, UNSEEN);
             }
+            Answer::Worker(state) => self.send_words(of_worker(state).as_bytes()),
             Answer::Touch(id) => request::touch(commands, id),
             Answer::Ready(count) => {
                 request::rdy(commands, usize::try_from(count).unwrap_or(usize::MAX));

@@ -177,7 +177,6 @@ impl Legs {
         let timeouts = timeouts.with_free_returns(to.wire.takes_unseen_requeues());
         self.in_flight_table.opened(self.last_id, to.terms, timeouts);
         let mut leg = Leg::new(to, is_listed, self.gateway.clock.moment());
-        leg.set_shared(true);
         if self.is_closing {
             leg.close();
         }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, DiskReads, Locality, Now, Pull, PullLimits, Pulled, Signal as _,
-    SubscribeError, Unanswered, Wakes,
+    ConsumerId, ConsumerSettings, DiskReads, Locality, Now, Pull, PullLimits, Pulled,
+    SubscribeError, Unanswered, Wakes, WorkerState,
 };
 use grapevine_protocol::{
     ChannelName, ClientError, ClientState, MessageId, Moment, TopicName, Verb, frame,
@@ -23,7 +23,7 @@ use tracing::error;
 use super::{PULL_BYTES_MAX, Session};
 use crate::gateway::legs::Legs;
 use crate::gateway::words::{
-    COUNTED, END_ISOLATION, ISOLATE, NODE_SCOPE, NOT_COUNTED, NOT_SHARED, SHARED, UNSEEN,
+    COUNTED, END_ISOLATION, ISOLATE, NODE_SCOPE, NOT_COUNTED, UNSEEN, worker_in,
 };
 use crate::health::DISK_HANGS;
 use crate::stalls::DiskWait;
@@ -44,6 +44,8 @@ pub(crate) enum Answer {
     Unseen(MessageId),
     Touch(MessageId),
     Ready(u64),
+    /// A gateway reports the state of its client.
+    Worker(WorkerState),
 }
 
 impl Answer {
@@ -53,7 +55,7 @@ impl Answer {
             Self::Finish(id) | Self::Requeue(id, _) | Self::Unseen(id) | Self::Touch(id) => {
                 Some(id)
             }
-            Self::Ready(_) => None,
+            Self::Ready(_) | Self::Worker(_) => None,
         }
     }
 }
@@ -149,15 +151,20 @@ impl Session {
         }
     }
 
-    /// Takes the word of a NOP with which a gateway describes its client.
-    pub(super) fn note_words_of_leg(&self) {
+    /// Takes the word of a NOP with which a gateway describes its client. Returns what the channel
+    /// must know of it.
+    pub(super) fn take_words_of_leg(&mut self) -> Option<Answer> {
         match self.decoder.words() {
             COUNTED => self.client.wake.set_counted_elsewhere(false),
             NOT_COUNTED => self.client.wake.set_counted_elsewhere(true),
-            SHARED if self.settings.rings => self.client.wake.set_shared(true),
-            NOT_SHARED => self.client.wake.set_shared(false),
-            _ => {}
+            words => {
+                let is_leg = self.settings.rings && self.subscription.is_some();
+                let state = worker_in(words).filter(|_| is_leg)?;
+                self.notifier.enable_isolation();
+                return Some(Answer::Worker(state));
+            }
         }
+        None
     }
 
     /// The topic of the subscription.
@@ -261,9 +268,6 @@ impl Session {
 
     /// Tells a gateway when an isolation begins or ends. The pull's messages begin at `start`.
     fn tell_isolation(&mut self, pulled: &Pulled, start: usize) {
-        if !self.client.wake.is_shared() {
-            return;
-        }
         let Some(is_isolated) = self.notifier.isolation_change(pulled) else { return };
         let messages = self.output.split_off(start);
         frame::response(&mut self.output, if is_isolated { ISOLATE } else { END_ISOLATION });
@@ -315,6 +319,10 @@ fn apply_locked(
         let (verb, id, result) = match answer {
             Answer::Ready(count) => {
                 core.set_ready(channel, by, count);
+                continue;
+            }
+            Answer::Worker(state) => {
+                core.set_worker_state(channel, by, state);
                 continue;
             }
             Answer::Finish(id) => {

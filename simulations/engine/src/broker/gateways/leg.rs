@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_broker::Notifier;
+use grapevine_broker::{Notifier, WorkerState};
 use grapevine_protocol::frame::Notification;
 
 use super::pipe::Pipe;
@@ -16,8 +16,8 @@ pub(crate) enum Command {
     Ready(u64),
     /// An answer about the message with this id.
     Answer(u64, Answer),
-    /// The consumer is gone, and it had only one message.
-    NotShared,
+    /// The state of the consumer.
+    Worker(WorkerState),
     /// CLS.
     Close,
     /// The end of the connection.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use grapevine_broker::WorkerState;
 use grapevine_gateway::{InFlightTable, Step, Terms, Timeouts, UNLISTED_IDLE_MAX};
 use grapevine_protocol::frame::{Message, Notification};
 use grapevine_protocol::{MessageId, Moment};
@@ -23,6 +24,8 @@ struct OpenLeg {
     active_at: Moment,
     /// Whether the node has confirmed CLS.
     is_closed: bool,
+    /// What the node was last told about the consumer.
+    reported: Option<WorkerState>,
 }
 
 /// One session. Its moments are those of the gateway's clock.
@@ -83,7 +86,10 @@ impl Session {
     pub(crate) fn add_leg(&mut self, leg: u32, node: usize, msg_timeout: Duration, now: Moment) {
         let timeouts = Timeouts::new(msg_timeout, MSG_TIMEOUT_MAX).with_free_returns(true);
         self.table.opened(leg.into(), TERMS, timeouts);
-        self.legs.insert(leg, OpenLeg { node, opened_at: now, active_at: now, is_closed: false });
+        self.legs.insert(
+            leg,
+            OpenLeg { node, opened_at: now, active_at: now, is_closed: false, reported: None },
+        );
     }
 
     /// Begins at the next node, as the sessions before this one have.
@@ -150,9 +156,31 @@ impl Session {
         }
     }
 
-    /// Whether the consumer's one message is to blame if its connection ends now.
-    pub(crate) fn blames_message(&self) -> bool {
-        self.table.has_one_message() && !self.is_closing
+    /// The state of the consumer while it is connected.
+    pub(crate) fn worker_state(&self) -> WorkerState {
+        let seniority = self.number.into();
+        if self.table.is_ready() { WorkerState::Ready { seniority } } else { WorkerState::NotReady }
+    }
+
+    /// Its state if its connection ends now. Only a gateway that stops closes a session.
+    pub(crate) fn last_worker_state(&self) -> WorkerState {
+        if self.is_closing {
+            WorkerState::Dismissed
+        } else if self.table.has_one_message() {
+            WorkerState::LostWithOne
+        } else {
+            WorkerState::Lost
+        }
+    }
+
+    /// Returns the legs that must get this state now.
+    pub(crate) fn report(&mut self, state: WorkerState) -> Vec<u32> {
+        let mut outdated = Vec::new();
+        for (&number, leg) in self.legs.iter_mut().filter(|(_, leg)| leg.reported != Some(state)) {
+            leg.reported = Some(state);
+            outdated.push(number);
+        }
+        outdated
     }
 
     /// Returns the legs that must get CLS now.

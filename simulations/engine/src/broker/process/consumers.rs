@@ -1,13 +1,12 @@
 //! What a process does for the connections of consumers.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use grapevine_broker::{
     ConsumerId, ConsumerSettings, DeadLetter, DiskReads, Locality, Now, Pull, PullLimits, Pulled,
-    Signal, Unanswered,
+    Signal, Unanswered, WorkerState,
 };
 
 use super::Process;
@@ -16,14 +15,9 @@ use crate::broker::{Subscription, names, policies};
 /// Limits of one pull: `PULL_MESSAGES_MAX` and `PULL_BYTES_MAX` of `src/node/tcp/session`.
 const PULL: PullLimits = PullLimits { messages_max: 512, bytes_max: 64 * 1024 };
 
-/// What the signals of a process's connections share.
+/// Connections that were woken, in order.
 #[derive(Debug, Default)]
-pub(super) struct Woken {
-    /// Connections that were woken, in order.
-    conns: Mutex<Vec<u64>>,
-    /// Legs whose consumers may have messages of other nodes too.
-    shared: Mutex<BTreeSet<u64>>,
-}
+pub(super) struct Woken(Mutex<Vec<u64>>);
 
 /// Wakes one connection.
 struct Wake {
@@ -33,14 +27,10 @@ struct Wake {
 
 impl Signal for Wake {
     fn wake(&self) {
-        self.woken.conns.lock().unwrap_or_else(PoisonError::into_inner).push(self.conn);
+        self.woken.0.lock().unwrap_or_else(PoisonError::into_inner).push(self.conn);
     }
 
     fn close(&self) {}
-
-    fn is_shared(&self) -> bool {
-        self.woken.shared.lock().unwrap_or_else(PoisonError::into_inner).contains(&self.conn)
-    }
 }
 
 /// A message as a consumer receives it.
@@ -177,14 +167,10 @@ impl Process {
         Ok(letters.into_iter().flatten().find(is_meant))
     }
 
-    /// See [`Signal::is_shared`].
-    pub(crate) fn set_shared(&self, conn: u64, is_shared: bool) {
-        let mut shared = self.woken.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_shared {
-            shared.insert(conn);
-        } else {
-            shared.remove(&conn);
-        }
+    /// Takes what a gateway says about its consumer.
+    pub(crate) fn set_worker_state(&mut self, to: Subscription, state: WorkerState) {
+        let name = names::channel(to.channel);
+        self.with(to.topic, |core, _| core.set_worker_state(&name, ConsumerId(to.conn), state));
     }
 
     /// Takes a RDY.
@@ -201,6 +187,6 @@ impl Process {
 
     /// Connections woken since the last call, in order.
     pub(crate) fn take_woken(&mut self) -> Vec<u64> {
-        std::mem::take(&mut *self.woken.conns.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.woken.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

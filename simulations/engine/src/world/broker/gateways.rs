@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use grapevine_broker::WorkerState;
 use grapevine_executor::Executor;
 use grapevine_gateway::Step;
 use grapevine_protocol::MessageId;
@@ -133,6 +134,7 @@ impl World<'_> {
 
     /// Carries out `steps` and all else that is due in a session, and schedules its next deadline.
     pub(super) fn settle_session(&mut self, b: &mut Brokers, consumer: u32, mut steps: Vec<Step>) {
+        self.report_worker(b, consumer, Session::worker_state);
         let Some(session) = b.gateways.session(consumer) else { return };
         let gateway = session.gateway();
         let now = self.broker_now(gateway).mono;
@@ -149,6 +151,15 @@ impl World<'_> {
         }
         if is_over {
             self.end_session(b, consumer);
+        }
+    }
+
+    /// Tells the nodes the state of a consumer, if that has changed.
+    fn report_worker(&mut self, b: &mut Brokers, consumer: u32, of: fn(&Session) -> WorkerState) {
+        let Some(session) = b.gateways.session(consumer) else { return };
+        let state = of(session);
+        for leg in session.report(state) {
+            self.send_command(b, leg, Command::Worker(state));
         }
     }
 
@@ -223,10 +234,7 @@ impl World<'_> {
 
     /// Ends a session. Its gateway gives back the messages that the consumer has not got.
     pub(super) fn end_session(&mut self, b: &mut Brokers, consumer: u32) {
-        let blaming = b.gateways.session(consumer).filter(|session| session.blames_message());
-        for leg in blaming.map(|session| session.legs()).unwrap_or_default() {
-            self.send_command(b, leg, Command::NotShared);
-        }
+        self.report_worker(b, consumer, Session::last_worker_state);
         self.begin_closing(b, consumer);
         let Some(mut session) = b.gateways.remove_session(consumer) else { return };
         let mut steps = Vec::new();

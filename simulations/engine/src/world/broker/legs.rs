@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use grapevine_broker::Pulled;
+use grapevine_broker::{Pulled, WorkerState};
 use grapevine_gateway::Step;
 
 use super::{BrokerEvent, Result};
@@ -54,9 +54,6 @@ impl World<'_> {
         let state = Conn { consumer, topic, channel, is_pull_scheduled: false, leg: Some(number) };
         let Some(conn) = self.open_connection(b, node, state, 0)? else { return Ok(()) };
         let to = Subscription { node, topic, channel, conn };
-        if let Some(process) = &b.hosts[node].process {
-            process.set_shared(conn, true);
-        }
         b.gateways.add_leg(number, Leg::new(consumer, gateway, to));
         let now = self.broker_now(gateway).mono;
         if let Some(session) = b.gateways.session(consumer) {
@@ -151,7 +148,14 @@ impl World<'_> {
                 leg.note_answer(number, answer);
                 self.consumer_answers(b, Reply { node, incarnation, conn, id, number, answer })?;
             }
-            Command::NotShared => process.set_shared(conn, false),
+            Command::Worker(state) => {
+                leg.notifier().enable_isolation();
+                process.set_worker_state(to, state);
+                if state == WorkerState::Dismissed {
+                    b.jobs.dismissed(to);
+                }
+                self.pull_soon(b, node, conn);
+            }
             Command::Close => {
                 process.set_ready(to, 0);
                 self.send_to_gateway(b, number, Frame::Closed);
