@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use grapevine_auth::Permissions;
 use grapevine_broker::{ConsumerId, Signal};
+use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, ClientSettings, ClientState, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -109,6 +110,7 @@ pub struct Client {
     settings: Mutex<Arc<ClientSettings>>,
     /// Whether the `msg_timeout` of the settings is the client's own, and not the node's default.
     has_own_msg_timeout: AtomicBool,
+    gateway_process: Mutex<Option<(NodeId, u64)>>,
     layers: Mutex<Layers>,
     subscription: Mutex<Option<(TopicName, ChannelName)>>,
     published: Mutex<BTreeMap<TopicName, u64>>,
@@ -142,6 +144,7 @@ impl Client {
             state: AtomicU8::new(0),
             settings: Mutex::new(Arc::new(settings)),
             has_own_msg_timeout: AtomicBool::new(false),
+            gateway_process: Mutex::default(),
             layers: Mutex::default(),
             subscription: Mutex::new(None),
             published: Mutex::new(BTreeMap::new()),
@@ -165,6 +168,22 @@ impl Client {
 
     pub(crate) fn set_settings(&self, settings: ClientSettings) {
         *self.settings.lock() = Arc::new(settings);
+    }
+
+    /// For a leg: the node and the epoch of its gateway, if it has named them.
+    pub(crate) fn gateway_process(&self) -> Option<(NodeId, u64)> {
+        *self.gateway_process.lock()
+    }
+
+    /// Takes that process from the body of the leg's IDENTIFY.
+    pub(crate) fn note_gateway_process(&self, identify: &[u8]) {
+        #[derive(serde::Deserialize)]
+        struct OfLeg {
+            gateway_process: (u64, u64),
+        }
+        if let Ok(OfLeg { gateway_process: (node, epoch) }) = serde_json::from_slice(identify) {
+            *self.gateway_process.lock() = Some((NodeId(node), epoch));
+        }
     }
 
     /// The `msg_timeout` that the client has asked for, if any.

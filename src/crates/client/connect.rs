@@ -41,6 +41,7 @@ pub struct Dialer {
     /// Whether nodes are asked for ready notifications.
     asks_for_notifications: bool,
     on_behalf: Option<Arc<OnBehalf>>,
+    gateway_process: Option<(u64, u64)>,
 }
 
 /// The client for which a gateway connects.
@@ -85,6 +86,8 @@ struct IdentifyRequest<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    gateway_process: Option<(u64, u64)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     topology_zone: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     topology_region: Option<&'a str>,
@@ -128,12 +131,20 @@ impl Dialer {
             withholds_secret: false,
             asks_for_notifications: false,
             on_behalf: None,
+            gateway_process: None,
         }
     }
 
     /// For a gateway. With `tls` it uses TLS wherever a node has it.
     pub fn on_behalf(options: Options, tls: Option<Arc<ClientConfig>>, of: OnBehalf) -> Self {
         Self { on_behalf: Some(Arc::new(of)), ..Self::with(options, tls) }
+    }
+
+    /// For a gateway inside a node: names that node and its epoch, so that the other node can end
+    /// the connection when gossip finds this process to be down.
+    #[must_use]
+    pub fn with_gateway_process(self, node: u64, epoch: u64) -> Self {
+        Self { gateway_process: Some((node, epoch)), ..self }
     }
 
     /// Refuses a node without TLS, which then gets nothing but IDENTIFY.
@@ -274,6 +285,7 @@ impl Dialer {
             user_agent: &options.user_agent,
             ready_notifications: self.asks_for_notifications,
             origin: on_behalf.map(|of| &*of.origin),
+            gateway_process: self.gateway_process,
             topology_zone: on_behalf.map(|of| &*of.topology_zone),
             topology_region: on_behalf.map(|of| &*of.topology_region),
         })

@@ -89,6 +89,10 @@ impl Gateway {
         node: &str,
     ) -> Result<Connected, ClientError> {
         let mut dialer = client.dialer.clone();
+        if let Some(registry) = self.registry() {
+            let own = registry.cluster().handle().process();
+            dialer = dialer.with_gateway_process(own.node.0, own.epoch);
+        }
         if self.options.tls_required != TlsRequired::No {
             dialer = dialer.requiring_tls();
         }

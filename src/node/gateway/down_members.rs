@@ -28,14 +28,14 @@ pub(super) async fn watch(registry: Arc<Registry>, down: watch::Sender<Processes
         let all_down = members.iter().filter(|it| it.state == MemberState::Down);
         let now = Processes::from_iter(all_down.map(|it| (it.node, it.epoch)));
         if *down.borrow() != now {
-            let before = down.send_replace(now);
-            close_legs_from(&registry, &lost_machines(&members, &before));
+            let before = down.send_replace(now.clone());
+            close_legs_from(&registry, &(&now - &before), &lost_machines(&members, &before));
         }
         tokio::time::sleep(MEMBERS_INTERVAL).await;
     }
 }
 
-/// The machines whose last member has just gone down. A leg at the TCP port does not name its node.
+/// The machines whose last member has just gone down.
 fn lost_machines(members: &[Member], down_before: &Processes) -> BTreeSet<IpAddr> {
     let new = members.iter().filter(|it| !down_before.contains(&(it.node, it.epoch)));
     let mut lost = BTreeSet::from_iter(new.map(|member| member.address.ip()));
@@ -47,11 +47,16 @@ fn lost_machines(members: &[Member], down_before: &Processes) -> BTreeSet<IpAddr
     lost
 }
 
-fn close_legs_from(registry: &Registry, machines: &BTreeSet<IpAddr>) {
+fn close_legs_from(registry: &Registry, processes: &Processes, machines: &BTreeSet<IpAddr>) {
     for client in registry.all_clients() {
         let Ok(remote) = client.remote_address.parse::<SocketAddr>() else { continue };
         let is_leg = !client.settings().origin.is_empty() && client.subscription().is_some();
-        if is_leg && machines.contains(&remote.ip()) {
+        let is_lost = match client.gateway_process() {
+            Some(process) => processes.contains(&process),
+            // A standalone gateway is no member, and a node of 0.3.0 does not name itself.
+            None => machines.contains(&remote.ip()),
+        };
+        if is_leg && is_lost {
             info!(client = %remote, "closing a consumer, because its gateway's node is down");
             client.wake.close();
         }

@@ -451,6 +451,9 @@ impl Session {
         self.upgrades = Upgrades::of(&answer, self.port.options.tls.as_ref());
         self.protocol.heartbeats_enabled = self.settings.heartbeat_interval.is_some();
         self.client.set_settings(self.settings.clone());
+        if !request.origin.is_empty() {
+            self.client.note_gateway_process(body);
+        }
         if request.msg_timeout != 0 {
             self.client.note_own_msg_timeout();
         }
