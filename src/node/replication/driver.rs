@@ -121,8 +121,12 @@ impl Driver {
                 topic.send_updates();
             }
             self.registry.executor().review_homes();
-            if self.is_in_cluster && members::check_lost(&self.registry) {
-                members::poll(&self.registry);
+            if self.is_in_cluster {
+                let has_lost_nodes = members::check_lost(&self.registry);
+                // While publishes are refused, a new member should count as soon as it is known.
+                if has_lost_nodes || self.registry.why_no_replicas().is_some() {
+                    members::poll(&self.registry);
+                }
             }
         }
 
