@@ -30,6 +30,16 @@ use self::answer::Answer;
 pub use self::args::{Command, SimulateArgs};
 pub use self::what_if_args::{ClusterArgs, ReadCluster, TopicArg};
 
+/// The plan that `simulate run SCENARIO --seed SEED --set KEY=VALUE` runs.
+///
+/// # Errors
+///
+/// What `simulate` would say about these arguments.
+pub fn plan_of(scenario: &str, seed: &str, sets: &[String]) -> Result<crate::plan::Plan, String> {
+    let seed = crate::parse::seed(seed).map_err(|why| format!("--seed {seed}: {why}"))?;
+    Ok(source::Source::open(scenario, sets)?.plan(seed))
+}
+
 /// Result of a command. The number is the exit code.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, serde::Serialize)]
 #[serde(rename_all = "snake_case")]

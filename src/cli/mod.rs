@@ -4,7 +4,6 @@ mod check;
 mod cluster;
 mod links;
 mod manual;
-mod parent;
 mod server;
 mod tool_table;
 
@@ -54,7 +53,7 @@ const SERVERS: &[Tool] = &[
 const COMMANDS: &[Tool] = &[
     Tool {
         name: "cluster",
-        about: "run a temporary cluster on this machine (--nodes 3, --demo)",
+        about: "run a temporary cluster on this machine, with faults for tests (--demo)",
         flags: cluster::ClusterFlags::command,
         main: cluster::main,
     },
@@ -158,7 +157,9 @@ Usage: grapevine <command> [flags]
 /// A link named `nsqd` starts `grapevine nsqd`; the same holds for every program of NSQ. The exit
 /// code is 0 after a clean stop, 1 after a failure, 2 for a bad command line.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    parent::watch();
+    if let Some(code) = cluster::begin_as_child() {
+        return code;
+    }
     let mut words = Vec::new();
     for arg in args {
         match arg.into_string() {

@@ -32,7 +32,7 @@ mod queue;
 mod replicated;
 pub mod status;
 pub mod subscribe;
-mod table;
+pub mod table;
 mod tls_probe;
 pub mod to_nsq;
 pub mod topics;

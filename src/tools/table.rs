@@ -11,7 +11,7 @@ pub(super) const BODY: &str = "body";
 /// Formats a table whose first row is the head. `right` says which columns are aligned to the
 /// right. Control characters become blanks, so that a server's text cannot break a line. A cell
 /// without a head is a remark. It goes below its row if it does not fit, as does a message's body.
-pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> String {
+pub fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> String {
     let rows: Vec<Vec<String>> =
         rows.iter().map(|row| row.iter().map(|cell| plain(cell)).collect()).collect();
     let width = |column: usize| {

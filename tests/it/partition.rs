@@ -3,6 +3,7 @@
 //! The test starts itself again in a namespace of its own, where it may make networks. Each node
 //! has two links there: one to the other nodes, which the test cuts, and one to its clients.
 
+mod proxy;
 mod silence;
 
 use std::collections::BTreeSet;

@@ -264,6 +264,21 @@ fn clippy_keeps_clocks_and_hashed_orders_out_of_every_core() {
     }
 }
 
+/// Otherwise a cut of `grapevine cluster` would not cover the connection.
+#[test]
+fn a_node_opens_its_connections_through_one_module() {
+    let is_of_node = |path: &str| !path.starts_with("src/cli") && !path.starts_with("src/tools");
+    let may_connect = ["src/crates/net/sockets.rs", "src/crates/net/test_proxy.rs"];
+    let broken: Vec<String> = sources()
+        .iter()
+        .filter(|source| source.is_product() && is_of_node(&source.path))
+        .filter(|source| !may_connect.contains(&source.path.as_str()))
+        .filter(|source| source.code().any(|line| line.contains("TcpStream::connect")))
+        .map(|source| source.path.clone())
+        .collect();
+    assert_none(&broken, "a node connects only with grapevine_net::sockets");
+}
+
 #[test]
 fn bincode_stays_behind_one_file() {
     let broken: Vec<String> = sources()

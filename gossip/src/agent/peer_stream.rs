@@ -132,7 +132,7 @@ impl Stream {
     ///
     /// As [`greet`](Self::greet).
     pub async fn open(gossip: &Handle, kind: Kind, address: SocketAddr) -> io::Result<Self> {
-        let socket = TcpStream::connect(address).await?;
+        let socket = sockets::connect_to(address).await?;
         sockets::ready(&socket);
         Self::greet(gossip, kind, socket, gossip.process(), true).await
     }

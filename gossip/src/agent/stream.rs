@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use grapevine_net::sockets;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use crate::cluster::ConnId;
@@ -46,7 +45,7 @@ pub(super) type Frames = mpsc::UnboundedReceiver<Vec<u8>>;
 
 /// Opens a stream and runs it to its end.
 pub(super) async fn open(conn: ConnId, to: SocketAddr, frames: Frames, events: Events) {
-    let is_refused = match tokio::time::timeout(CONNECT_MAX, TcpStream::connect(to)).await {
+    let is_refused = match tokio::time::timeout(CONNECT_MAX, sockets::connect_to(to)).await {
         Ok(Ok(stream)) => {
             sockets::ready(&stream);
             if events.send(StreamEvent::Connected(conn)).await.is_ok() {

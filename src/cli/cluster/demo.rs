@@ -1,4 +1,4 @@
-//! `grapevine cluster -demo`: a stream of messages while a node is killed and comes back.
+//! `grapevine cluster -demo`: a stream of messages through a partition and the crash of a node.
 
 mod consumer;
 mod tally;
@@ -11,14 +11,18 @@ use bytes::Bytes;
 use grapevine_client::{Options, Producer};
 use grapevine_net::task::Tasks;
 use grapevine_process::terminal;
-use grapevine_protocol::documents::LookupDocument;
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_simulations::plan::Partition;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::consumer::consume;
 use self::tally::{BATCH_LEN, Tally};
-use super::local_node::{ANSWER_MAX, LocalNode};
+use super::action::Action;
+use super::local_cluster::{AGREEMENT_MAX, LocalCluster, POLL_INTERVAL};
+use super::local_node::LocalNode;
+use super::lookups::{ANSWER_MAX, Lookups, NodeSet};
+use super::ports::Service;
 
 const TOPIC: &str = "demo";
 const CHANNEL: &str = "readers";
@@ -32,25 +36,23 @@ const ROW_INTERVAL: Duration = Duration::from_secs(1);
 /// Time until every node knows that the consumer takes no messages.
 const BREAK_DELAY: Duration = Duration::from_millis(300);
 
-/// The demo fails if a change of the cluster is not visible after this time.
-const CHANGE_MAX: Duration = Duration::from_secs(30);
-
-/// Indexes of the nodes that a node's `/lookup` lists; `None` if it does not answer.
-type View = Option<Vec<usize>>;
-
 /// Runs the demo. Returns whether every acknowledged message was consumed.
 ///
 /// # Errors
 ///
 /// The cluster does not do what the demo shows.
-pub(super) async fn run(nodes: &mut [LocalNode], duration: Duration) -> io::Result<bool> {
+pub(super) async fn run(cluster: &mut LocalCluster, duration: Duration) -> io::Result<bool> {
+    let nodes = cluster.nodes();
+    let node_count = nodes.len();
     let tally = Arc::new(Mutex::new(Tally::default()));
     let (preferred, prefers) = watch::channel(Some(0));
     let (ready, is_ready) = watch::channel(true);
     let topic = TopicName::new(TOPIC).map_err(io::Error::other)?;
     let channel = ChannelName::new(CHANNEL).map_err(io::Error::other)?;
-    let lookups = nodes.iter().map(|node| node.http().to_string()).collect();
-    let producer = |node: &LocalNode| Producer::new(&node.tcp().to_string(), Options::default());
+    let lookups = nodes.iter().map(|node| node.address(Service::Http).to_string()).collect();
+    let producer = |node: &LocalNode| {
+        Producer::new(&node.address(Service::Tcp).to_string(), Options::default())
+    };
     let producers: Vec<_> = nodes.iter().map(producer).collect();
     // Dropping the set at the end of this function stops its tasks.
     let mut tasks = Tasks::default();
@@ -58,16 +60,19 @@ pub(super) async fn run(nodes: &mut [LocalNode], duration: Duration) -> io::Resu
     tasks.spawn(async { drop(consuming.await) });
     tasks.spawn(publish(producers.clone(), topic.clone(), Arc::clone(&tally), prefers));
 
-    let mut show = Show { nodes, tally, started: Instant::now(), next_row: ROW_INTERVAL };
+    let mut show = Show { cluster, tally, started: Instant::now(), next_row: ROW_INTERVAL };
     show.header();
-    let share = duration / u32::try_from(show.nodes.len()).expect("few nodes");
-    for index in 0..show.nodes.len() {
+    let share = duration / u32::try_from(node_count).expect("few nodes");
+    for index in 0..node_count {
         preferred.send_replace(Some(index));
         show.rows_for(share).await;
     }
 
+    preferred.send_replace(Some(0));
+    show.partition(node_count - 1).await?;
+
     let victim = 1;
-    let name = show.nodes[victim].name.clone();
+    let name = show.name_of(victim);
     show.say(&format!("the consumer takes a break; {name} takes {BATCH_LEN} messages more"));
     ready.send_replace(false);
     tokio::time::sleep(BREAK_DELAY).await;
@@ -75,21 +80,16 @@ pub(super) async fn run(nodes: &mut [LocalNode], duration: Duration) -> io::Resu
     let bodies: Vec<_> = batch.iter().copied().map(body).collect();
     producers[victim].publish_all(&topic, &bodies).await.map_err(io::Error::other)?;
     show.tally.lock().acknowledge(victim, &batch);
-    show.nodes[victim].kill().await?;
+    show.cluster.apply(&[Action::Kill(victim)]).await?;
     ready.send_replace(true);
-    let killed = Instant::now();
     show.say(&format!("kill -9 {name}: nobody has read those; publishing goes on elsewhere"));
-    preferred.send_replace(Some(0));
-    show.rows_until(|views| is_listed_by_none(views, victim)).await?;
-    let hidden_after = killed.elapsed();
+    let hidden_after = show.rows_until_agreed().await?;
     show.say(&format!("no /lookup names {name} any more, {:.1} s later", secs(hidden_after)));
     show.rows_for(ROW_INTERVAL).await;
 
-    let restarted = Instant::now();
-    show.nodes[victim].start()?;
+    show.cluster.apply(&[Action::Start(victim)]).await?;
     show.say(&format!("{name} starts again, with the files it had"));
-    show.rows_until(|views| is_listed_by_all(views, victim)).await?;
-    let back_after = restarted.elapsed();
+    let back_after = show.rows_until_agreed().await?;
     show.say(&format!("every /lookup names {name} again, {:.1} s later", secs(back_after)));
     preferred.send_replace(Some(victim));
     show.rows_for(share.min(3 * ROW_INTERVAL)).await;
@@ -132,7 +132,7 @@ fn body(number: u64) -> Bytes {
 
 /// Writes the progress of the demo to the terminal.
 struct Show<'a> {
-    nodes: &'a mut [LocalNode],
+    cluster: &'a mut LocalCluster,
     tally: Arc<Mutex<Tally>>,
     started: Instant,
     /// Time from `started` to the next row.
@@ -140,10 +140,31 @@ struct Show<'a> {
 }
 
 impl Show<'_> {
+    fn name_of(&self, node: usize) -> String {
+        self.cluster.nodes()[node].name().to_owned()
+    }
+
+    /// Cuts a node off until both sides have noticed it, and heals the network again.
+    async fn partition(&mut self, node: usize) -> io::Result<()> {
+        self.cluster.apply(&[Action::Cut(Partition::Split(vec![vec![node]]))]).await?;
+        self.say(&format!("a partition cuts {} off from the other nodes", self.name_of(node)));
+        let waited = secs(self.rows_until_agreed().await?);
+        self.say(&format!("each side answers /lookup with its own nodes, {waited:.1} s later"));
+        self.rows_for(2 * ROW_INTERVAL).await;
+
+        self.cluster.apply(&[Action::Heal]).await?;
+        self.say("the partition heals");
+        let waited = secs(self.rows_until_agreed().await?);
+        self.say(&format!("every /lookup names all nodes again, {waited:.1} s later"));
+        self.rows_for(ROW_INTERVAL).await;
+        Ok(())
+    }
+
     fn header(&self) {
-        let names: Vec<_> = self.nodes.iter().map(|node| format!("{:<11}", node.name)).collect();
+        let nodes = self.cluster.nodes().iter();
+        let names: Vec<_> = nodes.map(|node| format!("{:<11}", node.name())).collect();
         terminal::out(&format!(
-            "\nMessages go in through one node after the other. A consumer asks any node who has \
+            "Messages go in through one node after the other. A consumer asks any node who has \
              the\ntopic, and reads from all of them. The right half is what each node answers.\n\n\
              \x20time  published through                \
              consumed   nodes in /lookup?topic={TOPIC} of\n{:<54}{}\n",
@@ -166,28 +187,29 @@ impl Show<'_> {
         tokio::time::sleep(end.saturating_sub(self.started.elapsed())).await;
     }
 
-    /// Shows rows until `is_so` accepts the nodes' answers. Asks more often than rows appear.
-    async fn rows_until(&mut self, is_so: impl Fn(&[View]) -> bool) -> io::Result<()> {
-        let end = self.started.elapsed() + CHANGE_MAX;
+    /// Shows rows until the lookups agree, and returns how long that took.
+    async fn rows_until_agreed(&mut self) -> io::Result<Duration> {
+        let began = Instant::now();
         loop {
-            let views = self.views().await;
-            if is_so(&views) {
-                return Ok(());
+            let lookups = self.cluster.lookups(Some(TOPIC)).await;
+            if self.cluster.agrees(&lookups) {
+                return Ok(began.elapsed());
             }
-            if self.started.elapsed() > end {
-                let what = format!("the nodes do not agree after {CHANGE_MAX:?}");
+            if began.elapsed() > AGREEMENT_MAX {
+                self.cluster.note_exits();
+                let what = format!("the nodes do not agree after {AGREEMENT_MAX:?}");
                 return Err(io::Error::other(what));
             }
             if self.started.elapsed() >= self.next_row {
-                self.row(&views);
+                self.row(&lookups);
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Shows rows until every acknowledged message is consumed, at most for [`CHANGE_MAX`].
+    /// Shows rows until every acknowledged message is consumed, at most for [`AGREEMENT_MAX`].
     async fn rows_until_consumed(&mut self) {
-        let end = self.started.elapsed() + CHANGE_MAX;
+        let end = self.started.elapsed() + AGREEMENT_MAX;
         while self.tally.lock().missing() > 0 && self.started.elapsed() < end {
             self.row_at_its_time().await;
         }
@@ -197,11 +219,11 @@ impl Show<'_> {
     async fn row_at_its_time(&mut self) {
         let wait = self.next_row.saturating_sub(self.started.elapsed());
         tokio::time::sleep(wait).await;
-        let views = self.views().await;
-        self.row(&views);
+        let lookups = self.cluster.lookups(Some(TOPIC)).await;
+        self.row(&lookups);
     }
 
-    fn row(&mut self, views: &[View]) {
+    fn row(&mut self, lookups: &Lookups) {
         let elapsed = self.started.elapsed();
         while self.next_row <= elapsed {
             self.next_row += ROW_INTERVAL;
@@ -209,9 +231,10 @@ impl Show<'_> {
         let mut tally = self.tally.lock();
         let through: Vec<_> = std::mem::take(&mut tally.row)
             .iter()
-            .map(|(node, count)| format!("{} {count}", self.nodes[*node].name))
+            .map(|(node, count)| format!("{} {count}", self.name_of(*node)))
             .collect();
-        let views: Vec<_> = views.iter().map(|view| format!("{:<11}", show_view(view))).collect();
+        let views = (0..self.cluster.nodes().len()).map(|node| lookups.topics()[TOPIC].get(&node));
+        let views: Vec<_> = views.map(|view| format!("{:<11}", show_view(view))).collect();
         terminal::out(&format!(
             "{:4.0}s {:>7}  {:<28} {:>8}   {}\n",
             secs(elapsed),
@@ -220,26 +243,6 @@ impl Show<'_> {
             tally.consumed.len(),
             views.join("").trim_end()
         ));
-    }
-
-    /// What each node's `/lookup` answers now.
-    async fn views(&self) -> Vec<View> {
-        let mut views = Vec::with_capacity(self.nodes.len());
-        for node in &*self.nodes {
-            views.push(self.view(node).await);
-        }
-        views
-    }
-
-    async fn view(&self, node: &LocalNode) -> View {
-        let found = match node.get::<LookupDocument>(&format!("/lookup?topic={TOPIC}")).await {
-            Ok(found) => found.producers,
-            Err(error) => return (error.status == Some(404)).then(Vec::new),
-        };
-        let index = |port| self.nodes.iter().position(|node| port == i32::from(node.ports.tcp));
-        let mut found = Vec::from_iter(found.iter().filter_map(|it| index(it.tcp_port)));
-        found.sort_unstable();
-        Some(found)
     }
 
     /// Writes the results. Returns whether no message was lost.
@@ -265,16 +268,8 @@ impl Show<'_> {
     }
 }
 
-fn is_listed_by_none(views: &[View], node: usize) -> bool {
-    views.iter().flatten().all(|view| !view.contains(&node))
-}
-
-fn is_listed_by_all(views: &[View], node: usize) -> bool {
-    views.iter().all(|view| view.as_ref().is_some_and(|view| view.contains(&node)))
-}
-
 /// `1 2 3`: the nodes by their numbers.
-fn show_view(view: &View) -> String {
+fn show_view(view: Option<&NodeSet>) -> String {
     match view {
         None => "down".to_owned(),
         Some(view) if view.is_empty() => "-".to_owned(),
@@ -293,17 +288,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_down_does_not_count_as_naming_anyone() {
-        let views = [Some(vec![0, 2]), None, Some(vec![0, 2])];
-        assert!(is_listed_by_none(&views, 1));
-        assert!(!is_listed_by_all(&views, 0), "all must answer");
-        assert!(is_listed_by_all(&[Some(vec![0, 1])], 1));
-    }
-
-    #[test]
     fn nodes_are_shown_by_their_numbers() {
-        assert_eq!(show_view(&Some(vec![0, 2])), "1 3");
-        assert_eq!(show_view(&Some(vec![])), "-");
-        assert_eq!(show_view(&None), "down");
+        assert_eq!(show_view(Some(&[0, 2].into())), "1 3");
+        assert_eq!(show_view(Some(&NodeSet::new())), "-");
+        assert_eq!(show_view(None), "down");
     }
 }

@@ -1,256 +1,144 @@
-//! `grapevine cluster`: a throw-away cluster of real node processes on this machine.
+//! `grapevine cluster`: a temporary cluster of real node processes on this machine, with faults.
+//!
+//! ```text
+//! prompt, control port --> commands --+
+//! scenario, demo ---------------------+--> Action --> LocalCluster --> Lookups --> Report
+//!                                                      |- LocalNode: a process and its signals
+//!                                                      '- Network: the proxies that cut links
+//! ```
 
+mod action;
+mod addresses;
+mod commands;
+mod control;
+mod cuts;
 mod demo;
+mod folder;
+mod local_cluster;
 mod local_node;
+mod lookups;
+mod network;
+mod parent;
+mod ports;
+mod prompt;
+mod report;
+mod scenario;
+mod setup;
 
 use std::io;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use clap::{CommandFactory, Parser};
-use grapevine_config::Safety;
-use grapevine_config::go_flags::{self, Words};
-use grapevine_config::values::{count, duration};
+use grapevine_process::raise_file_limit;
 use grapevine_process::terminal::{self, EXIT_FAILURE};
-use grapevine_protocol::documents::NodesDocument;
-use grapevine_replication::REPLICAS_MAX;
-use grapevine_tools::command_line::{ended, mistake, stopped};
+use grapevine_tools::command_line::{ended, stopped};
+use tokio::sync::mpsc;
 
-use self::local_node::LocalNode;
+use self::folder::Folder;
+use self::local_cluster::LocalCluster;
+pub(super) use self::setup::ClusterFlags;
+use self::setup::{Mode, Setup};
 
-/// Maximum of `-nodes`. More nodes on one machine show nothing new.
-const NODES_MAX: u64 = 16;
-
-/// Time for the nodes to find each other. After it, the command fails.
-const FORMING_MAX: Duration = Duration::from_secs(30);
-
-/// Flags of `grapevine cluster`.
-#[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine cluster")]
-pub(super) struct ClusterFlags {
-    /// number of nodes, 1 to 16
-    #[arg(long, value_name = "int", default_value = "3", value_parser = count)]
-    nodes: u64,
-    /// what an acknowledged message survives: process, machine or power, as for a node
-    #[arg(long, value_name = "string", default_value = "process")]
-    safety: Safety,
-    /// replication factor: number of nodes that store each message; by default as -safety says
-    #[arg(long, value_name = "int", value_parser = count)]
-    replicas: Option<u64>,
-    /// publish and consume a stream while one node is killed and restarted, then exit
-    #[arg(long)]
-    demo: bool,
-    /// how long the demo publishes with all nodes up
-    #[arg(long, value_name = "duration", default_value = "9s", value_parser = duration)]
-    duration: Duration,
+/// Prepares a process that a temporary cluster has started. Every process calls this first. Returns
+/// the exit code if the process has nothing else to do.
+pub(super) fn begin_as_child() -> Option<ExitCode> {
+    if folder::is_owner() {
+        return Some(ended("cluster", folder::own().map_err(|error| error.to_string())));
+    }
+    if parent::is_bound() {
+        parent::watch();
+        network::use_proxy();
+    }
+    None
 }
 
-impl ClusterFlags {
-    /// Reads the flags. The error is the exit code, after help or a bad command line.
-    fn read(args: impl IntoIterator<Item = String>) -> Result<Self, ExitCode> {
-        let command = Self::command();
-        let mistake = mistake(&command);
-        let words = Words::split(&command, args).map_err(|e| mistake(&e.to_string()))?;
-        let flags: Self = go_flags::values(&words.flags).map_err(|e| mistake(&e.to_string()))?;
-        if words.is_help {
-            terminal::err(&go_flags::usage(&command));
-            return Err(ExitCode::SUCCESS);
-        }
-        if let Some(word) = words.rest.first() {
-            return Err(mistake(&format!("{word:?} is not a flag")));
-        }
-        if !(1..=NODES_MAX).contains(&flags.nodes) {
-            return Err(mistake(&format!("-nodes must be 1 to {NODES_MAX}")));
-        }
-        let replicas_max = flags.nodes.min(REPLICAS_MAX.into());
-        if flags.replicas.is_some_and(|replicas| !(1..=replicas_max).contains(&replicas)) {
-            let nodes = flags.nodes;
-            return Err(mistake(&format!(
-                "-replicas must be 1 to {replicas_max} with -nodes={nodes}"
-            )));
-        }
-        if flags.replicas.is_some_and(|replicas| replicas < flags.safety.replicas_min().into()) {
-            return Err(mistake(&format!("-replicas=1 contradicts -safety={}", flags.safety)));
-        }
-        if flags.demo && flags.nodes < 2 {
-            return Err(mistake("-demo kills a node, so it needs at least 2"));
-        }
-        Ok(flags)
-    }
-
-    /// The flags that all nodes have.
-    fn of_nodes(&self) -> Vec<String> {
-        let replicas = self.replicas.map(|replicas| format!("-replicas={replicas}"));
-        std::iter::once(format!("-safety={}", self.safety)).chain(replicas).collect()
-    }
-}
-
-/// Runs a cluster until Ctrl-C, or the demo until its end. Exit code: 0 after a clean stop, 1 after
-/// a failure or a lost message, 2 for bad flags.
+/// Runs a cluster until it is stopped, or a demo or a scenario until its end. Exit code: 0 after a
+/// clean stop, 1 after a failure or a lost message, 2 for bad flags.
 pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags = match ClusterFlags::read(args) {
-        Ok(flags) => flags,
+    let parent_ended = parent::ended();
+    let setup = match Setup::read(args) {
+        Ok(setup) => setup,
         Err(code) => return code,
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime.and_then(|runtime| runtime.block_on(run(&flags))) {
+    // Each connection between two nodes takes two descriptors here.
+    raise_file_limit();
+    match run_in_folder(&setup, parent_ended) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_FAILURE),
         Err(error) => ended("cluster", Err(error.to_string())),
     }
 }
 
+fn run_in_folder(setup: &Setup, parent_ended: impl Future<Output = ()>) -> io::Result<bool> {
+    // The network gets a thread of its own, so that it goes on while nobody reads the output.
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let folder = Folder::create()?;
+    let outcome = runtime.block_on(run(setup, &folder, parent_ended));
+    folder.remove()?;
+    outcome
+}
+
 /// Returns whether everything worked and every node stopped cleanly.
-async fn run(flags: &ClusterFlags) -> io::Result<bool> {
+async fn run(
+    setup: &Setup,
+    folder: &Folder,
+    parent_ended: impl Future<Output = ()>,
+) -> io::Result<bool> {
     let stopped = stopped();
-    let folder = tempfile::Builder::new().prefix("grapevine-cluster-").tempdir()?;
-    let node_count = usize::try_from(flags.nodes).expect("at most NODES_MAX");
-    let mut nodes = LocalNode::reserve(folder.path(), node_count, &flags.of_nodes(), !flags.demo)?;
-
-    let work = async {
-        for node in &mut nodes {
-            node.start()?;
-        }
-        let formed_after = wait_until_formed(&mut nodes).await?;
-        terminal::out(&format!(
-            "{node_count} nodes are up; each knew all others after {:.1} s. \
-             Their files are in {}\n",
-            formed_after.as_secs_f64(),
-            folder.path().display()
-        ));
-        terminal::out(&format!("\n{}", table(&nodes)));
-        if flags.demo {
-            return demo::run(&mut nodes, flags.duration).await;
-        }
-        terminal::out(&hints(&nodes, flags));
-        std::future::pending().await
-    };
+    let mut cluster = LocalCluster::prepare(setup, folder).await?;
+    let may_end_early = !matches!(setup.mode(), Mode::Demo(_));
     let outcome = tokio::select! {
-        outcome = work => outcome,
-        () = stopped => Ok(!flags.demo),
+        outcome = work(&mut cluster, setup, folder) => outcome,
+        () = stopped => Ok(may_end_early),
+        () = parent_ended => Ok(may_end_early),
     };
 
-    for node in &nodes {
-        node.ask_to_stop();
-    }
-    let mut is_clean = true;
-    for node in &mut nodes {
-        is_clean &= node.stopped().await;
-    }
     if outcome.is_err() {
-        for node in nodes.iter() {
-            node.show_log();
-        }
+        cluster.kill_all().await?;
     }
+    let is_clean = cluster.stop().await;
     Ok(outcome? && is_clean)
 }
 
-/// Waits until every node lists all nodes. Returns the time this took.
-///
-/// # Errors
-///
-/// A node ended, or the nodes did not find each other in time.
-async fn wait_until_formed(nodes: &mut [LocalNode]) -> io::Result<Duration> {
-    let started = Instant::now();
-    let expected = nodes.len();
-    for index in 0..expected {
-        loop {
-            let known = nodes[index].get::<NodesDocument>("/nodes").await;
-            let known = known.map_or(0, |known| known.producers.len());
-            if known == expected {
-                break;
-            }
-            for node in nodes.iter_mut() {
-                node.check_running()?;
-            }
-            if started.elapsed() > FORMING_MAX {
-                let name = &nodes[index].name;
-                let what =
-                    format!("{name} knows {known} of {expected} nodes after {FORMING_MAX:?}");
-                return Err(io::Error::other(what));
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+async fn work(cluster: &mut LocalCluster, setup: &Setup, folder: &Folder) -> io::Result<bool> {
+    let began = Instant::now();
+    let first_nodes = setup.first_nodes();
+    cluster.form(&first_nodes).await?;
+    let announce = |cluster: &LocalCluster, control: Option<&str>| {
+        let nodes = cluster.nodes();
+        if setup.is_json() {
+            let has_tls = !setup.node_options().tls_cert.is_empty();
+            return terminal::out(&format!("{}\n", addresses::json(nodes, has_tls, control)));
         }
-    }
-    Ok(started.elapsed())
-}
-
-fn table(nodes: &[LocalNode]) -> String {
-    let mut text = format!(
-        "  {:<5} {:<15} {:<15} {:<15} {:<15} {:<15} {}\n",
-        "node", "clients (TCP)", "HTTP", "lookupd HTTP", "lookupd TCP", "gossip", "gateway lookup"
-    );
-    for node in nodes {
-        let ports = &node.ports;
-        let columns = [
-            ports.tcp,
-            ports.http,
-            ports.lookup_http,
-            ports.lookup_tcp,
-            ports.gossip,
-            ports.gateway_http,
-        ];
-        let columns = columns.map(|port| format!("{:<15}", format!("127.0.0.1:{port}")));
-        text.push_str(format!("  {:<5} {}", node.name, columns.join(" ")).trim_end());
-        text.push('\n');
-    }
-    text
-}
-
-fn hints(nodes: &[LocalNode], flags: &ClusterFlags) -> String {
-    let gateway = nodes.first().map_or(0, |node| node.ports.gateway_http);
-    let advice = match flags.safety {
-        Safety::Process => "With -safety=machine, messages also survive the loss of a node.\n",
-        Safety::Machine | Safety::Power => "",
+        terminal::out(&format!(
+            "{} nodes are up; each knew all others after {:.1} s. Their files are in {}\n\n{}\n",
+            first_nodes.len(),
+            began.elapsed().as_secs_f64(),
+            folder.path().display(),
+            addresses::table(nodes)
+        ));
+        if let Some(control) = control {
+            terminal::out(&addresses::hints(nodes, setup.node_options().safety, control));
+        }
     };
-    let first = nodes.first().map_or(0, |node| node.ports.http);
-    let last = nodes.last().map_or(0, |node| node.ports.http);
-    format!(
-        "
-Try, in another terminal:
-  curl -d 'hello' 'http://127.0.0.1:{first}/pub?topic=demo'   publish on the first node
-  curl 'http://127.0.0.1:{last}/lookup?topic=demo'           ask any node who has the topic
-  curl 'http://127.0.0.1:{last}/nodes'                       ask any node who is alive
-  curl 'http://127.0.0.1:{first}/stats'                       one node's topics and channels
 
-Give consumers 127.0.0.1:{gateway} as their lookup address. That gateway follows all nodes at once,
-whereas a consumer looks for new ones only once a minute.
-{advice}The web admin is at http://127.0.0.1:{first}/
-Ctrl-C stops the nodes and removes their files.
-"
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use grapevine_process::terminal::EXIT_USAGE;
-
-    fn read(line: &str) -> Result<ClusterFlags, ExitCode> {
-        ClusterFlags::read(line.split_whitespace().map(ToOwned::to_owned))
-    }
-
-    #[test]
-    fn the_flags_are_written_as_those_of_nsqd() {
-        let flags = read("--nodes 5 -demo -duration=3s").expect("a good line");
-        assert_eq!((flags.nodes, flags.demo), (5, true));
-        assert_eq!(flags.duration, Duration::from_secs(3));
-    }
-
-    #[test]
-    fn a_command_line_that_makes_no_sense_ends_with_the_usage_text() {
-        for line in [
-            "-nodes=0",
-            "-nodes=17",
-            "-nodes=1 -demo",
-            "-nodes=x",
-            "-replicas=4",
-            "-replicas=0",
-            "3",
-            "-no-such",
-        ] {
-            assert_eq!(read(line).err(), Some(ExitCode::from(EXIT_USAGE)), "{line}");
+    match setup.mode() {
+        Mode::Commands => {
+            let (sender, inputs) = mpsc::channel(1);
+            announce(cluster, Some(&control::serve(sender.clone())?));
+            prompt::read(sender)?;
+            commands::serve(cluster, inputs, setup.is_json()).await;
+            Ok(true)
         }
-        assert_eq!(read("-help").err(), Some(ExitCode::SUCCESS));
+        Mode::Demo(duration) => {
+            announce(cluster, None);
+            demo::run(cluster, *duration).await
+        }
+        Mode::Scenario(scenario) => {
+            scenario.create_topics(cluster, &first_nodes).await;
+            announce(cluster, None);
+            scenario.play(cluster, setup.is_json()).await
+        }
     }
 }

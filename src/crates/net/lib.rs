@@ -4,6 +4,7 @@
 //!
 //! - [`sockets`]: listening and connecting, as Go does it for nsqd.
 //! - [`task`]: starting tasks.
+//! - [`test_proxy`]: how the nodes of `grapevine cluster` reach each other.
 //! - [`tls`]: certificates to trust, and to show.
 //! - [`Packed`]: snappy or deflate around any stream.
 //! - [`HttpClient`]: one request to an NSQ server.
@@ -24,6 +25,7 @@ mod pem;
 mod snappy;
 pub mod sockets;
 pub mod task;
+pub mod test_proxy;
 pub mod tls;
 mod trust;
 pub mod url;

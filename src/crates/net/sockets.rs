@@ -12,6 +12,7 @@ use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 
 use crate::task::Tasks;
+use crate::test_proxy;
 
 /// Silence after which a peer is probed, and the time between two probes.
 ///
@@ -158,8 +159,34 @@ pub async fn connect_from(
     Ok(stream)
 }
 
+/// Connects to one address, without a time limit. A node opens all its connections through this
+/// module, so that a cut of `grapevine cluster` covers them.
+///
+/// # Errors
+///
+/// The operating system's.
+pub async fn connect_to(to: SocketAddr) -> io::Result<TcpStream> {
+    open(to, VANISHED_MAX).await
+}
+
+/// As [`connect_to`], for a connection whose two ends call [`limit_silence`].
+///
+/// # Errors
+///
+/// The operating system's.
+pub async fn connect_with_silence_limit(to: SocketAddr) -> io::Result<TcpStream> {
+    open(to, SILENCE_MAX).await
+}
+
+async fn open(to: SocketAddr, silence_max: Duration) -> io::Result<TcpStream> {
+    match test_proxy::on_the_way_to(to) {
+        Some(proxy) => test_proxy::Request::new(to.port(), silence_max).send(proxy).await,
+        None => TcpStream::connect(to).await,
+    }
+}
+
 async fn connect_one(own: Option<SocketAddr>, to: SocketAddr) -> io::Result<TcpStream> {
-    let Some(own) = own else { return TcpStream::connect(to).await };
+    let Some(own) = own else { return connect_to(to).await };
     let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.bind(own)?;
     socket.connect(to).await
@@ -271,7 +298,8 @@ impl Datagrams {
     /// [`io::ErrorKind::WouldBlock`] if there is none, or the operating system's.
     pub fn try_recv_from(&self, datagram: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let (len, from) = self.socket.try_recv_from(datagram)?;
-        Ok((len, canonical(from)))
+        let from = canonical(from);
+        Ok(test_proxy::unwrap(&datagram[..len], from).unwrap_or((len, from)))
     }
 
     /// Sends a datagram.
@@ -280,6 +308,10 @@ impl Datagrams {
     ///
     /// [`io::ErrorKind::WouldBlock`] if there is no space, or the operating system's.
     pub fn try_send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
+        if let Some(proxy) = test_proxy::on_the_way_to(to) {
+            let sent = self.try_send_to(&test_proxy::append_port(datagram, to.port()), proxy);
+            return sent.map(|_| datagram.len());
+        }
         let to = match to {
             SocketAddr::V4(to) if self.is_ipv6 => (to.ip().to_ipv6_mapped(), to.port()).into(),
             to => to,

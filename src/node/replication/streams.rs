@@ -22,7 +22,7 @@ const FRAMES_TOGETHER_MAX: usize = 64;
 /// Opens a stream and runs it until it ends.
 pub(super) async fn open(registry: Arc<Registry>, node: NodeId, to: SocketAddr) {
     let greeted = tokio::time::timeout(GREET_MAX, async {
-        greet(&registry, TcpStream::connect(to).await?, true).await
+        greet(&registry, sockets::connect_with_silence_limit(to).await?, true).await
     });
     let outcome = greeted.await.unwrap_or_else(|late| Err(late.into()));
     registry.replication().lock().streams.end_opening(node);

@@ -18,6 +18,7 @@ mod ports;
 mod running;
 mod stock;
 mod system;
+mod test_cluster;
 mod trouble;
 mod wait;
 
@@ -37,6 +38,7 @@ pub(crate) use ports::{FixedPorts, Port};
 pub(crate) use running::Running;
 pub(crate) use stock::{Stock, stock_program};
 pub(crate) use system::{raise_file_limit, socket_folder};
+pub(crate) use test_cluster::TestCluster;
 pub(crate) use trouble::Trouble;
 pub(crate) use wait::{
     Deadline, LIMIT, eventually, eventually_ok, for_a_while, put_pipe, repeat_during,

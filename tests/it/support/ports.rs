@@ -71,8 +71,7 @@ impl fmt::Display for Port {
     }
 }
 
-/// The right to use ports that the program chooses itself: a node's defaults, and those of
-/// `grapevine cluster`. One test of all runs has it at a time.
+/// The right to use a node's default ports. One test of all runs has it at a time.
 pub(crate) struct FixedPorts {
     _reservation: UdpSocket,
 }
