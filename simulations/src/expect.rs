@@ -1,10 +1,10 @@
 //! Compares the promises of a scenario with the measurements of a run.
-//!
-//! The oracle checks [`Expect::phantom_max`](crate::plan::Expect) during the run, as rule V1. This
-//! module only checks that V1 was active.
+
+mod miss;
 
 use serde::Serialize;
 
+pub use self::miss::Miss;
 use crate::metric::{self, Amount, Measure, ms};
 use crate::outcome::{Outcome, Violation};
 use crate::plan::{Expect, Plan};
@@ -13,7 +13,7 @@ use crate::rules;
 /// A promise of a scenario and its result.
 #[derive(Clone, Debug, Serialize)]
 pub struct Promise {
-    /// Id of the rule: `E1` to `E8`.
+    /// Id of the rule: `E1` to `E9`.
     pub rule: &'static str,
     /// Its name.
     pub name: &'static str,
@@ -24,16 +24,18 @@ pub struct Promise {
     /// Whether the promise is kept. `None`: nothing was measured.
     #[serde(rename = "is_kept")]
     pub is_met: Option<bool>,
-    /// What it is about.
+    /// When and where it was broken.
+    pub miss: Option<Miss>,
+    /// The measures that it limits. The worst of them is the one that counts.
     #[serde(skip)]
-    pub measure: &'static Measure,
+    pub measures: Vec<&'static Measure>,
 }
 
 /// The keys of `[expect]`: rule, key, measure, the share of readings that must be within the limit,
 /// and the limit.
 type Key = (&'static str, &'static str, &'static Measure, f64, fn(&Expect) -> Option<f64>);
 
-const KEYS: [Key; 8] = [
+const KEYS: [Key; 9] = [
     ("E1", "membership_agree", &metric::MEMBERS, 1.0, |it| ms(it.membership_agree)),
     ("E2", "lookups_agree", &metric::CONVERGE, 1.0, |it| ms(it.lookups_agree)),
     ("E3", "staleness.p50", &metric::STALENESS, 0.5, |it| ms(it.staleness_p50)),
@@ -42,25 +44,40 @@ const KEYS: [Key; 8] = [
     ("E6", "false_down", &metric::FALSE_DOWNS, 1.0, |it| Some(it.false_down? as f64)),
     ("E7", "bytes_per_node_s.idle", &metric::IDLE, 1.0, |it| Some(it.bytes_idle? as f64)),
     ("E8", "bytes_per_node_s.p99", &metric::BYTES, 0.99, |it| Some(it.bytes_p99? as f64)),
+    ("E9", "phantom_max", &metric::PHANTOM, 1.0, |it| ms(it.phantom_max)),
 ];
 
 /// Compares the plan's promises with a run.
 pub fn promises(plan: &Plan, outcome: &Outcome) -> Vec<Promise> {
     let promise = |(rule, _, measure, share, limit): Key| {
         let limit = limit(&plan.expect)?;
-        let mut readings = (measure.readings)(&outcome.stats);
-        readings.sort_by(f64::total_cmp);
-        let measured = quantile_of(&readings, share);
+        // Each measure is judged apart, or many calm changes would hide the slow ones of a fault.
+        let mut measures = vec![measure];
+        if measure.name == metric::STALENESS.name && plan.expect.staleness_during_faults {
+            measures.push(&metric::STALENESS_DURING_FAULTS);
+        }
+        let quantiles = measures.iter().filter_map(|measure| {
+            let mut readings = (measure.readings)(&outcome.stats);
+            readings.sort_by(f64::total_cmp);
+            Some((*measure, quantile_of(&readings, share)?))
+        });
+        let (worst, measured) = quantiles.max_by(|one, other| one.1.total_cmp(&other.1)).unzip();
         // Nodes that had time to agree and did not have broken the promise.
         let never =
             (matches!(rule, "E1" | "E2") && had_time_to_agree(plan, outcome)).then_some(false);
+        let is_met = measured.map(|measured| measured <= limit).or(never);
+        let miss = match is_met {
+            Some(false) => Miss::find(worst.unwrap_or(measure), share, limit, &outcome.stats),
+            Some(true) | None => None,
+        };
         Some(Promise {
             rule,
             name: rules::name(rule),
             promised: (measure.amount)(limit),
             measured: measured.map(measure.amount),
-            is_met: measured.map(|measured| measured <= limit).or(never),
-            measure,
+            is_met,
+            miss,
+            measures,
         })
     };
     KEYS.into_iter().filter_map(promise).collect()
@@ -80,29 +97,41 @@ pub fn broken(plan: &Plan, outcome: &Outcome) -> Option<Violation> {
     let mut promises = promises(plan, outcome).into_iter();
     let promise = promises.find(|promise| promise.is_met == Some(false))?;
     let measured = promise.measured.map_or_else(|| "never".to_owned(), |amount| amount.to_string());
-    Some(Violation {
+    let mut violation = Violation {
         rule: promise.rule.to_owned(),
         name: promise.name.to_owned(),
         node: None,
         what: format!("promised={} measured={measured}", promise.promised),
         at: plan.end,
         event: outcome.stats.events,
-    })
+    };
+    if let Some(miss) = promise.miss {
+        violation.node = Some(miss.node());
+        violation.what += &format!(" {}", miss.fields());
+        violation.at = miss.at();
+        if let Some((repair, _)) = miss.repair() {
+            violation.event = repair.event;
+        }
+    }
+    Some(violation)
+}
+
+/// The explanation of the run's violation, if that is a missed expectation.
+pub fn miss(plan: &Plan, outcome: &Outcome) -> Option<Miss> {
+    let rule = &outcome.violation.as_ref()?.rule;
+    promises(plan, outcome).into_iter().find(|promise| promise.rule == rule)?.miss
 }
 
 /// The keys of the plan's promises, each with its rule.
 fn keys(plan: &Plan) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let keys = KEYS.into_iter().filter(|key| key.4(&plan.expect).is_some());
-    keys.map(|key| (key.1, key.0)).chain(plan.expect.phantom_max.map(|_| ("phantom_max", "V1")))
+    KEYS.into_iter().filter(|key| key.4(&plan.expect).is_some()).map(|key| (key.1, key.0))
 }
 
 /// The keys of the promises that the run measured, or of those that it did not.
 pub fn measured(plan: &Plan, outcome: &Outcome, is_measured: bool) -> Vec<&'static str> {
     let all = promises(plan, outcome);
-    let has_result = |rule| match rule {
-        "V1" => outcome.stats.watched.contains(rule),
-        _ => all.iter().any(|promise| promise.rule == rule && promise.is_met.is_some()),
-    };
+    let has_result =
+        |rule| all.iter().any(|promise| promise.rule == rule && promise.is_met.is_some());
     keys(plan).filter(|(_, rule)| has_result(*rule) == is_measured).map(|(key, _)| key).collect()
 }
 
@@ -161,7 +190,7 @@ mod tests {
         let mut never = outcome();
         never.stats.members_agreed = None;
         assert_eq!(broken(&plan(), &never).unwrap().to_string(), {
-            "E1 membership-agree promised=5.00s measured=never"
+            "E1 membership-agree promised=5.00s measured=never t=90.000s"
         });
         let mut stale = outcome();
         stale.stats.staleness_ms[..3].fill(900.0);

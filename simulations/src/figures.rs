@@ -13,7 +13,38 @@ pub(crate) struct Figure {
     pub(crate) label: &'static str,
     /// A whole sentence.
     pub(crate) meaning: &'static str,
-    pub(crate) value: fn(&Figures) -> String,
+    value: fn(&Figures) -> String,
+}
+
+impl Figure {
+    /// Its value. A wait that only the end of the run has cut short has no length.
+    pub(crate) fn text(&self, figures: &Figures, publishers: Publishers) -> String {
+        if self.label == PUBLISHER_WAIT && publishers.wait_for_good(figures) {
+            return "for good".to_owned();
+        }
+        (self.value)(figures)
+    }
+}
+
+/// What the publishers of a run do with a message that is refused.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Publishers {
+    /// Those of named topics repeat it until it is acknowledged.
+    Retry,
+    /// Those of the random load need not.
+    MayGiveUp,
+}
+
+impl Publishers {
+    pub(crate) fn of(plan: &Plan) -> Self {
+        let has_named_topics = plan.broker.as_ref().is_some_and(|it| it.deployment.is_some());
+        if has_named_topics { Self::Retry } else { Self::MayGiveUp }
+    }
+
+    /// Whether some are still waiting when the run ends.
+    pub(crate) fn wait_for_good(self, figures: &Figures) -> bool {
+        self == Self::Retry && figures.never_acknowledged > 0
+    }
 }
 
 /// The figures that every table has.
@@ -74,7 +105,7 @@ const RARE: [Figure; 3] = [
     },
 ];
 
-pub(crate) const PUBLISHER_WAIT: &str = "longest wait of a publisher";
+const PUBLISHER_WAIT: &str = "longest wait of a publisher";
 pub(crate) const SINGLE_REPLICA: &str = "time with one replica";
 
 fn seconds(seconds: f64) -> String {
@@ -87,8 +118,10 @@ pub(crate) fn single_replica(results: &Results) -> String {
 }
 
 /// All figures of a run: label, value, explanation.
-pub(crate) fn of_run(results: &Results) -> Vec<(&'static str, String, &'static str)> {
-    let of = |figure: &Figure| (figure.label, (figure.value)(&results.total), figure.meaning);
+pub(crate) fn of_run(plan: &Plan, results: &Results) -> Vec<(&'static str, String, &'static str)> {
+    let of = |figure: &Figure| {
+        (figure.label, figure.text(&results.total, Publishers::of(plan)), figure.meaning)
+    };
     let mut all = Vec::from_iter(MAIN.iter().map(of));
     all.push((
         SINGLE_REPLICA,

@@ -41,6 +41,14 @@ measures! {
         Amount::Ms, |run| Vec::from_iter(ms(run.lookups_agreed));
     STALENESS "staleness" "staleness_ms" "a change reaches all nodes"
         Amount::Ms, |run| all(&run.staleness_ms);
+    STALENESS_DURING_FAULTS "staleness_during_faults" "staleness_during_faults_ms"
+        "... all reachable nodes, during faults" Amount::Ms,
+        |run| run.evidence.changes_during_faults.iter().map(|it| it.ms().into()).collect();
+    PHANTOM "phantom" "phantom_ms" "longest listing of a gone or unreachable producer" Amount::Ms,
+        |run| match &run.evidence.phantom {
+            Some(longest) => vec![longest.ms().into()],
+            None => Vec::from_iter(run.watched.contains("V1").then_some(0.0)),
+        };
     JOINED "joined" "joined_ms" "a new node has the full state"
         Amount::Ms, |run| all(&run.joined_ms);
     GONE "gone" "gone_ms" "an unreachable node is removed"

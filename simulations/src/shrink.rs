@@ -222,8 +222,7 @@ impl Search<'_> {
         self.accepts_with(|plan| {
             plan.heal_at = plan.heal_at.map(|at| at.min(edit::ceil(last_fault + TAIL)));
         });
-        let Some(violation) = &self.best.outcome.violation else { return };
-        let end = edit::ceil(violation.at + TAIL);
+        let end = edit::ceil(self.best.outcome.end(&self.best.plan) + TAIL);
         self.accepts_with(|plan| edit::end_by(plan, end));
     }
 }

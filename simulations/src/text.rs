@@ -56,6 +56,11 @@ pub(crate) fn name(text: &str) -> Cow<'_, str> {
     escaped(text, char::is_control)
 }
 
+/// The name or the number of a node, in one line.
+pub(crate) fn node(plan: &Plan, node: usize) -> String {
+    name(&plan.name_of(node)).into_owned()
+}
+
 /// Escapes the selected characters as Rust does.
 pub(crate) fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
     if !text.contains(&is_escaped) {
@@ -79,28 +84,30 @@ pub(crate) fn nearest<'a>(name: &str, known: &[&'a str], least: f64) -> Option<&
 }
 
 /// The broken rule of a run; empty if all held.
-pub(crate) fn fail(outcome: &Outcome) -> String {
-    outcome.violation.as_ref().map(ToString::to_string).unwrap_or_default()
+pub(crate) fn fail(plan: &Plan, outcome: &Outcome) -> String {
+    outcome.violation.as_ref().map(|it| it.line(&plan.names)).unwrap_or_default()
 }
 
 /// Describes an event from the view of its node.
 pub(crate) fn event(what: &What, plan: &Plan) -> String {
     let by = |stream: bool| if stream { "stream" } else { "datagram" };
+    let named = |index: &u32| node(plan, *index as usize);
     match what {
         What::Send { id, to, msg, sz, stream } => {
-            format!("sends {msg} to {to} ({sz} B, {} {id})", by(*stream))
+            format!("sends {msg} to {} ({sz} B, {} {id})", named(to), by(*stream))
         }
         What::Recv { id, from, msg, sz, stream } => {
-            format!("receives {msg} from {from} ({sz} B, {} {id})", by(*stream))
+            format!("receives {msg} from {} ({sz} B, {} {id})", named(from), by(*stream))
         }
         What::Drop { id, from, msg, reason } => {
-            format!("does not receive {msg} from {from} ({reason}, {id})")
+            format!("does not receive {msg} from {} ({reason}, {id})", named(from))
         }
         What::Timer => "wakes up".to_owned(),
-        What::Member { about, to } => format!("marks node {about} as {to}"),
+        What::Member { about, to } => format!("marks node {} as {to}", named(about)),
         What::Write { key, live: true, ver } => format!("creates {key} (version {ver})"),
         What::Write { key, live: false, ver } => format!("deletes {key} (version {ver})"),
         What::Apply { owner, epoch, ver } => {
+            let owner = named(owner);
             format!("has the state of node {owner} up to version {ver} (epoch {epoch:x})")
         }
         What::Process { to, epoch } => format!("is {to} (epoch {epoch:x})"),
@@ -108,7 +115,7 @@ pub(crate) fn event(what: &What, plan: &Plan) -> String {
             let change = if *begins { "begins" } else { "ends" };
             let label =
                 plan.faults.get(*index as usize).map(|TimedFault { label, fault, .. }| {
-                    let about = fault.node().map(|node| format!(" of node {node}"));
+                    let about = fault.node().map(|it| format!(" of node {}", node(plan, it)));
                     let label = if label.is_empty() { fault.name().into() } else { name(label) };
                     format!(", {label}{}", about.unwrap_or_default())
                 });

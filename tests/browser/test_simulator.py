@@ -17,6 +17,12 @@ from selenium_axe_python import Axe
 ZONES = {"kiwi": "east", "lime": "west", "mango": "east", "nectarine": "west", "olive": "east"}
 MARKUP_NODE = "<u>n</u>&amp;"
 MARKUP_ZONE = "</script><u>z"
+LATE = f"""
+schema = 2
+cluster.names = ["kiwi", "lime", "{MARKUP_NODE}"]
+fault = [{{ at = "5s", for = "15s", partition.isolate = 2 }}]
+expect.lookups_agree = "heal + 1ms"
+"""
 
 FIGURES = """
 const groups = [...document.querySelector(".figures").children];
@@ -56,10 +62,10 @@ class Pages:
         self.folder = folder
         self.origin = origin
 
-    def simulate(self, *arguments):
+    def simulate(self, *arguments, code=0):
         done = subprocess.run([PROGRAM.resolve(), "simulate", *arguments], cwd=self.folder, capture_output=True,
                               text=True, timeout=3 * ANSWER_SECONDS, check=False)
-        assert done.returncode == 0, done.stderr + done.stdout
+        assert done.returncode == code, done.stderr + done.stdout
         return done.stdout
 
     def what_if(self, zones, outage, *flags):
@@ -175,3 +181,19 @@ def test_page_without_brokers_speaks_of_packets(browser, pages):
     assert "Agreement" in lanes
     assert not {"Publishes", "Backlog", "Failovers"} & lanes
     looks_right(browser)
+
+
+def test_missed_expectation_opens_at_its_deadline_and_follows_its_topic(browser, pages):
+    (pages.folder / "late.toml").write_text(LATE)
+    answer = pages.simulate("run", "late.toml", "--no-shrink", "--json", "--html", "late.html", code=1)
+    topic = json.loads(answer)["promises"][0]["miss"]["topic"]
+    open_page(browser, f"{pages.origin}/late.html")
+    assert browser.all("#clock") == ["20.0 s"]
+    assert browser.run("return document.getElementById('topic').value") == topic
+    assert sorted(browser.all("#answers td:first-child")) == [MARKUP_NODE, "kiwi", "lime"]
+    assert any(browser.all("#answers .bad"))
+    assert browser.all("u") == []
+    looks_right(browser)
+    browser.run("document.getElementById('plots').focus()")
+    browser.type(Keys.END)
+    browser.wait(lambda: not any(browser.all("#answers .bad")), "shows right answers at the end of the run")

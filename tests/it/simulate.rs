@@ -60,7 +60,9 @@ fn a_failure_is_three_lines_that_can_be_used() {
     let lines: Vec<&str> = outcome.stdout.lines().collect();
     let [fail, repro, shrunk] = lines[..] else { panic!("three lines: {}", outcome.stdout) };
     assert!(fail.starts_with("FAIL E1 membership-agree promised=1ms measured="), "{fail}");
-    assert!(fail.ends_with("ms"), "it is about the whole run, not a node or a moment: {fail}");
+    for field in [" node=", " topic=", " repaired=", " packet=", " t="] {
+        assert!(fail.contains(field), "{field}: {fail}");
+    }
     assert!(repro.starts_with("repro: simulate replay --seed 0x2a "), "{repro}");
     let commit = repro.rsplit_once("split-brain (commit ").expect("the scenario and the commit");
     assert!(commit.1.ends_with(')'), "{repro}");

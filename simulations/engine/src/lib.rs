@@ -31,6 +31,7 @@
 mod broker;
 pub mod coverage;
 mod disk;
+pub mod evidence;
 mod network;
 mod oracle;
 pub mod outcome;

@@ -2,6 +2,7 @@
 //! datagrams arrive.
 
 mod blocked_links;
+mod components;
 mod delay;
 
 use std::collections::VecDeque;
@@ -12,6 +13,7 @@ use crate::plan::{Burst, Fault, Link, Plan};
 use crate::rng::{Domain, Draw};
 
 pub use blocked_links::BlockedLinks;
+pub(crate) use components::Components;
 
 pub(crate) use delay::NORMAL_P99;
 use delay::delay_ns;

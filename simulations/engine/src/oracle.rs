@@ -21,6 +21,7 @@ use crate::world::{Cause, End, NodeView};
 use node_states::NodeStates;
 use views::Views;
 pub use views::rules_off;
+pub(crate) use views::{Finding, Subject};
 
 /// All checks of a run. Calls that concern only one of the two parts go to it directly.
 #[derive(Debug)]

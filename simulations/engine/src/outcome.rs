@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::evidence::Evidence;
+use crate::plan::Plan;
 use crate::results::Results;
 
 /// A broken rule.
@@ -18,29 +20,59 @@ pub struct Violation {
     pub node: Option<usize>,
     /// Details, as fields: `owner=1 key=t007 ...`.
     pub what: String,
-    /// Time in the run.
+    /// Time in the run. For a promise, this is when its limit was exceeded.
     pub at: Duration,
     /// Number of the event that showed the violation.
     pub event: u64,
 }
 
+/// The fields of [`Violation::what`] whose values are the numbers of nodes.
+const NODE_FIELDS: [&str; 9] = [
+    "node",
+    "owner",
+    "peer",
+    "from",
+    "at",
+    "is-at",
+    "known-at",
+    "used-by",
+    "acknowledged-without-home",
+];
+
 impl Violation {
-    /// Whether a promise of the scenario about the whole run was broken. All other rules break at
-    /// one moment.
+    /// Whether a promise of the scenario was broken. Unlike other rules, that does not end the run.
     pub fn is_promise(&self) -> bool {
         self.rule.starts_with('E')
     }
+
+    /// The violation in one line: `S4 lost-key node=n4 owner=n2 key=t007 t=71.204s`. Without
+    /// `names`, nodes go by their numbers.
+    pub fn line(&self, names: &[String]) -> String {
+        let Self { rule, name, node, what, at, .. } = self;
+        let fields = match node {
+            // A promise begins with its limit, and has the node among its details.
+            _ if self.is_promise() => what.clone(),
+            Some(node) => format!("node={node} {what}"),
+            None => format!("node=unknown {what}"),
+        };
+        let fields = fields.split(' ').map(|it| named(it, names).unwrap_or_else(|| it.to_owned()));
+        format!("{rule} {name} {} t={:.3}s", Vec::from_iter(fields).join(" "), at.as_secs_f64())
+    }
+}
+
+/// A field with the name of its node in place of the number. `None`: it has no such number.
+fn named(field: &str, names: &[String]) -> Option<String> {
+    let (key, value) = field.split_once('=').filter(|(key, _)| NODE_FIELDS.contains(key))?;
+    let name = names.get(value.parse::<usize>().ok()?)?;
+    if name.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        return Some(format!("{key}={name:?}"));
+    }
+    Some(format!("{key}={name}"))
 }
 
 impl std::fmt::Display for Violation {
-    /// `S4 lost-key node=3 owner=1 key=t007 t=71.204s`; promises are shown without node and time.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { rule, name, node, what, at, .. } = self;
-        if self.is_promise() {
-            return write!(f, "{rule} {name} {what}");
-        }
-        let node = node.map_or_else(|| "unknown".to_owned(), |node| node.to_string());
-        write!(f, "{rule} {name} node={node} {what} t={:.3}s", at.as_secs_f64())
+        f.write_str(&self.line(&[]))
     }
 }
 
@@ -105,6 +137,9 @@ pub struct Stats {
     /// What clients have seen. `None` without brokers, or if a broken rule has ended the run early.
     #[serde(default)]
     pub results: Option<Results>,
+    /// The nodes, topics and packets behind the measurements.
+    #[serde(skip)]
+    pub evidence: Evidence,
 }
 
 /// Result of a finished run.
@@ -121,6 +156,12 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// When the run ended: at a broken rule, or else as planned.
+    pub fn end(&self, plan: &Plan) -> Duration {
+        let broken = self.violation.as_ref().filter(|violation| !violation.is_promise());
+        broken.map_or(plan.end, |violation| violation.at)
+    }
+
     /// Identifies the run: its hash at each checkpoint and at the end.
     pub fn track(&self) -> Vec<u64> {
         [&self.checkpoints[..], &[self.hash]].concat()

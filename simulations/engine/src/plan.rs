@@ -413,13 +413,16 @@ pub struct Expect {
     pub membership_agree: Option<Duration>,
     /// Maximum time from the healing until all agree on every topic.
     pub lookups_agree: Option<Duration>,
-    /// Maximum median time for a change to reach all nodes. Only changes without a fault count.
+    /// Maximum median time for a change to reach all nodes.
     pub staleness_p50: Option<Duration>,
     /// The same for the 99th percentile.
     pub staleness_p99: Option<Duration>,
     /// The same for the slowest change.
     pub staleness_max: Option<Duration>,
-    /// Maximum time that a producer is listed after it is gone.
+    /// Whether those three limits also apply to the changes during faults.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub staleness_during_faults: bool,
+    /// Maximum time that a producer is listed after it is gone or unreachable.
     pub phantom_max: Option<Duration>,
     /// Maximum number of live members declared down although no heavy fault touches them.
     pub false_down: Option<u64>,

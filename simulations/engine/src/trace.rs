@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::outcome::Violation;
+use crate::world::Lookups;
 
 /// Receives the events of a run.
 pub trait Recorder {
@@ -16,6 +17,9 @@ pub trait Recorder {
     fn record(&mut self, record: &Record);
     /// Called with the state of all nodes, every [`SAMPLE_PERIOD`] of simulated time.
     fn sample(&mut self, _sample: &Sample) {}
+    /// Called when a node's answers to `/lookup` may have changed. The time is in ns.
+    fn lookups(&mut self, _t: u64, _node: usize, _lookups: &Lookups<'_>) {}
+
     /// Called at the end of the run.
     fn end(&mut self, _at: Duration, _violation: Option<&Violation>) {}
 }
@@ -141,6 +145,15 @@ impl fmt::Display for ProcessChange {
             Self::Resumed => "resumed",
         })
     }
+}
+
+/// A producer in an answer to `/lookup`.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Nsqd {
+    /// The node at which it is registered.
+    pub node: usize,
+    /// 0 for the node itself. The stock nsqds that register there count from 1.
+    pub foreign: usize,
 }
 
 /// The state of the cluster at one moment.

@@ -12,10 +12,12 @@
 mod arrivals;
 mod broker;
 mod clock;
+mod evidence;
 mod faults;
 mod hooks;
 mod incarnations;
 mod keys;
+mod lookups;
 mod node;
 mod outputs;
 mod progress;
@@ -49,6 +51,7 @@ use streams::Pipes;
 
 pub(crate) use hooks::{Action, Cause, End, NodeView, key_name, producer, topic_name};
 pub(crate) use incarnations::{quickest_timings, slowest_timings};
+pub use lookups::Lookups;
 pub(crate) use node::index_of;
 pub use progress::Progress;
 use progress::{kind, summary};
@@ -83,9 +86,9 @@ pub struct World<'r> {
     oracle: Oracle,
     recorder: Option<&'r mut dyn Recorder>,
     stats: Stats,
-    /// The second of the run in which bytes are being counted, and their number so far.
+    /// The second of the run in which bytes are being counted, and those of each node so far.
     second: u64,
-    second_bytes: u64,
+    second_bytes: Vec<u64>,
     messages: u64,
     hash: u64,
     checkpoints: Vec<u64>,
@@ -117,7 +120,7 @@ impl<'r> World<'r> {
             recorder: None,
             stats: Stats::default(),
             second: 0,
-            second_bytes: 0,
+            second_bytes: vec![0; plan.nodes],
             messages: 0,
             hash: plan.seed,
             checkpoints: Vec::new(),
@@ -171,6 +174,7 @@ impl<'r> World<'r> {
             ..violation
         });
         self.oracle.views.measured(self.moment(), &mut self.stats);
+        self.keep_findings(None);
         self.close_stats();
         self.stats.coverage.extend(self.pairs.names());
         if let Some(recorder) = self.recorder {
@@ -184,6 +188,7 @@ impl<'r> World<'r> {
             self.now = at;
             self.note_progress(event.node());
             self.happen(event)?;
+            self.keep_findings(None);
         }
         Ok(())
     }
@@ -358,6 +363,7 @@ impl<'r> World<'r> {
         self.record_timer(index);
         self.is_waking = true;
         let settled = self.take_outputs(index, Cause::Wake);
+        self.keep_findings(None);
         self.is_waking = false;
         self.note_progress(outside);
         settled
@@ -371,6 +377,10 @@ impl<'r> World<'r> {
         let touched = cluster.take_touched();
         self.oracle.handled(index, cluster, &touched, now, cause)?;
         self.record_learned(index, &touched);
+        self.record_lookups(index, &touched);
+        if cause == Cause::Leave {
+            self.regroup();
+        }
         while let Some(output) = self.nodes[index].cluster.as_mut().and_then(Cluster::poll) {
             self.perform(index, output)?;
         }

@@ -206,12 +206,12 @@ pub struct ReplayArgs {
     /// Show the events before this time of the run, such as 71.2s
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "stop_at")]
     pub until: Option<Duration>,
-    /// Show the events around this point: invariant (the broken rule), t=71.2s or event=812
+    /// Show the events around this point: invariant (the failure), t=71.2s or event=812
     #[arg(long = "break", value_name = "WHERE", value_parser = stop)]
     pub stop_at: Option<Stop>,
-    /// Show only the events of this node
+    /// Show only the events of this node, given by its name or its number
     #[arg(long)]
-    pub node: Option<u32>,
+    pub node: Option<String>,
     /// Number of events to show
     #[arg(long, default_value = "40")]
     pub lines: usize,

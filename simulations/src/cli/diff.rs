@@ -35,10 +35,10 @@ impl Side {
     /// The run in one line. A second line follows if the repeated run differs.
     fn text(&self) -> String {
         let case = &self.case;
-        let end = case
-            .violation
-            .as_ref()
-            .map_or_else(|| "all rules held".to_owned(), |violation| format!("FAIL {violation}"));
+        let end = case.violation.as_ref().map_or_else(
+            || "all rules held".to_owned(),
+            |it| format!("FAIL {}", it.line(&case.plan.names)),
+        );
         let mut text = format!(
             "{}: {} seed {:#x}, {} events, hash {:016x}: {end}\n",
             self.name,

@@ -20,6 +20,8 @@ use crate::text;
 pub(super) struct Report {
     /// The broken rule.
     pub(super) fail: Violation,
+    /// The names of the nodes, which `fail` has by their numbers.
+    names: Vec<String>,
     /// The command that repeats the run.
     pub(super) repro: String,
     /// The case file; `None` if it could not be written.
@@ -81,6 +83,7 @@ impl Report {
         let not_shrunk = shrunk.as_ref().err().cloned();
         Some(Self {
             fail: violation.clone(),
+            names: plan.names.clone(),
             repro: format!("simulate replay --seed {:#x} {}", plan.seed, source.arguments()),
             case,
             shrunk: shrunk.ok(),
@@ -94,7 +97,11 @@ impl Report {
             Some(small) => small.text(),
             None => self.not_shrunk.clone().unwrap_or_default(),
         };
-        format!("FAIL {}\nrepro: {} (commit {COMMIT})\nshrunk: {shrunk}\n", self.fail, self.repro)
+        format!(
+            "FAIL {}\nrepro: {} (commit {COMMIT})\nshrunk: {shrunk}\n",
+            self.fail.line(&self.names),
+            self.repro
+        )
     }
 }
 
@@ -123,7 +130,7 @@ impl Small {
     /// Writes a plan as a scenario file for `simulate run`.
     pub(super) fn write(shrunk: &Shrunk, path: &Path) -> Result<Self, String> {
         let plan = &shrunk.plan;
-        let fail = text::fail(&shrunk.outcome);
+        let fail = text::fail(&shrunk.plan, &shrunk.outcome);
         let text = format!(
             "# FAIL {fail}\n# simulate run --seed {:#x} {} (commit {COMMIT})\n{}",
             plan.seed,
@@ -182,6 +189,7 @@ mod tests {
                 node: Some(3),
                 ..violation("S4", std::time::Duration::from_millis(71_204))
             },
+            names: Vec::new(),
             repro: "simulate replay --seed 0x3f21 asymmetric-minority".to_owned(),
             case: Some(PathBuf::from("./case-storm-3f21.sim")),
             shrunk: Some(small()),

@@ -32,6 +32,7 @@ pub(super) fn run(args: &RenderArgs, answer: &mut Answer) -> Ending {
         Format::Html | Format::Svg => {
             let mut recording = Recording::new(plan).named(again);
             let outcome = recorders.and(Some(&mut recording)).execute(plan);
+            let recording = recording.focused(plan, &outcome);
             let picture = if args.format == Format::Html { render::html } else { render::svg };
             answer::write(&path, &picture(&recording, plan, &outcome))?;
             outcome

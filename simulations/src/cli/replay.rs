@@ -16,7 +16,10 @@ use crate::case::{COMMIT, Case, Exactness};
 use crate::execute::execute;
 use crate::outcome::Outcome;
 use crate::plan::Plan;
-use crate::text;
+use crate::{expect, text};
+
+/// Most names that an error lists.
+const NAMES_SHOWN_MAX: usize = 20;
 
 pub(super) fn run(args: &ReplayArgs, answer: &mut Answer) -> Ending {
     let path = Path::new(&args.case);
@@ -35,14 +38,24 @@ pub(super) fn run(args: &ReplayArgs, answer: &mut Answer) -> Ending {
 /// Runs the plan, and answers with its end and the requested events.
 fn replay(args: &ReplayArgs, plan: &Plan, answer: &mut Answer) -> Result<Outcome, String> {
     refuse_outside(args, plan)?;
+    let node = args.node.as_deref().map(|name| node_named(plan, name)).transpose()?;
     let mut trace = args.trace.as_deref().map(|path| TraceFile::create(path, plan)).transpose()?;
-    let stop = args.stop_at.or(args.node.map(|_| Stop::Invariant));
+    let stop = args.stop_at.or(node.map(|_| Stop::Invariant));
     let mut window = match args.until {
-        Some(until) => Some(Window::until(until, args.node, args.lines)),
-        None => stop.map(|stop| Window::around(stop, args.node, args.lines)),
+        Some(until) => Some(Window::until(until, node, args.lines)),
+        None => stop.map(|stop| Window::around(stop, node, args.lines)),
     };
     let outcome = Recorders::default().and(trace.as_mut()).and(window.as_mut()).execute(plan);
     trace.map(|trace| answer.written(trace.finish()));
+    let miss = expect::miss(plan, &outcome);
+    if let Some(miss) = &miss
+        && stop == Some(Stop::Invariant)
+        && args.until.is_none()
+    {
+        // An expectation is judged at the end, so only a second run can stop where it was missed.
+        window = Some(Window::of_miss(miss, node, args.lines));
+        Recorders::default().and(window.as_mut()).execute(plan);
+    }
     let events = outcome.stats.events;
     match (stop, &window) {
         (Some(Stop::Event(number)), _) if number > events => {
@@ -52,23 +65,33 @@ fn replay(args: &ReplayArgs, plan: &Plan, answer: &mut Answer) -> Result<Outcome
         (_, None) => {}
     }
     answer.say(&match &outcome.violation {
-        Some(violation) => format!("FAIL {violation}\n"),
+        Some(violation) => format!("FAIL {}\n", violation.line(&plan.names)),
         None => format!("PASS {}\n", summary::sentence(plan, &outcome)),
     });
+    if let Some(miss) = &miss {
+        answer.say(&miss.text(plan));
+    }
     answer.json(summary::json_of_run(plan, &outcome));
     answer.json(json!({ "exact": null, "shown": window.as_ref().map(Window::json) }));
     Ok(outcome)
 }
 
-/// Refuses a node or a time that does not exist in the plan.
-fn refuse_outside(args: &ReplayArgs, plan: &Plan) -> Result<(), String> {
-    let nodes = plan.nodes;
-    if let Some(node) = args.node
-        && node as usize >= nodes
-    {
-        let last = nodes.saturating_sub(1);
-        return Err(format!("there is no node {node}: they are 0 to {last}"));
+/// The node with this name, or else with this number.
+fn node_named(plan: &Plan, name: &str) -> Result<u32, String> {
+    let node = plan.names.iter().position(|it| it == name).or_else(|| name.parse().ok());
+    if let Some(node) = node.filter(|node| *node < plan.nodes) {
+        return Ok(node as u32);
     }
+    let all = if plan.names.is_empty() {
+        format!("0 to {}", plan.nodes.saturating_sub(1))
+    } else {
+        grapevine_format::listed(&plan.names, NAMES_SHOWN_MAX)
+    };
+    Err(format!("there is no node {name}: they are {all}"))
+}
+
+/// Refuses a time that does not exist in the plan.
+fn refuse_outside(args: &ReplayArgs, plan: &Plan) -> Result<(), String> {
     if let Some(Stop::Time(at)) = args.stop_at
         && at > plan.end
     {
@@ -114,6 +137,7 @@ fn compare(case: &Case, outcome: &Outcome, answer: &mut Answer) -> Verdict {
         && outcome.violation.is_none()
         && let Some(before) = &case.violation
     {
+        let before = before.line(&case.plan.names);
         answer.say(&format!("The case ended with FAIL {before}; this run did not.\n"));
     }
     verdict

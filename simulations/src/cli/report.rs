@@ -48,7 +48,7 @@ fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
 
     answer.say(&format!("{}\n", table(&report)));
     for (broken, case) in report.broken.iter().zip(&cases) {
-        answer.say(&format!("FAIL {}\n", text::fail(&broken.outcome)));
+        answer.say(&format!("FAIL {}\n", text::fail(&broken.plan, &broken.outcome)));
         if let Some(case) = case {
             let name = &broken.plan.name;
             answer.say(&format!("repro: simulate replay {case} ({name}, commit {COMMIT})\n"));

@@ -17,6 +17,7 @@ use crate::outcome::{Outcome, Violation};
 use crate::plan::Plan;
 use crate::render::Recording;
 use crate::trace::{Record, Recorder, Sample};
+use crate::world::Lookups;
 use crate::{expect, text};
 
 pub(super) fn run(args: &RunArgs, answer: &mut Answer) -> Ending {
@@ -43,6 +44,9 @@ pub(super) fn run(args: &RunArgs, answer: &mut Answer) -> Ending {
             answer.say(&summary::of_messages(&plan, results));
         }
         answer.say(&format!("{}\n", summary::of_run(&plan, &outcome)));
+        if let Some(miss) = expect::miss(&plan, &outcome) {
+            answer.say(&miss.text(&plan));
+        }
     }
     match &report {
         Some(report) => answer.say(&report.text()),
@@ -83,6 +87,7 @@ fn executed(
     if let Some(recording) = recording
         && let Some(path) = &args.html
     {
+        let recording = recording.focused(plan, &outcome);
         answer.written(answer::write(path, &crate::render::html(&recording, plan, &outcome)));
     }
     Ok((outcome, took))
@@ -95,7 +100,7 @@ pub(super) fn again(plan: &Plan, source: &Source) -> String {
 
 /// `split-brain, seed 0x2a: 5 nodes, 60.0 s simulated in 31 ms (1,935 times real time)`
 fn headline(plan: &Plan, outcome: &Outcome, took: Duration) -> String {
-    let simulated = outcome.violation.as_ref().map_or(plan.end, |violation| violation.at);
+    let simulated = outcome.end(plan);
     let speed = simulated.as_secs_f64() / took.as_secs_f64().max(1e-9);
     format!(
         "{}, seed {:#x}: {} nodes, {} simulated in {} ({} times real time)",
@@ -144,6 +149,12 @@ impl Recorder for Recorders<'_> {
     fn sample(&mut self, sample: &Sample) {
         for recorder in self.0.iter_mut() {
             recorder.sample(sample);
+        }
+    }
+
+    fn lookups(&mut self, t: u64, node: usize, lookups: &Lookups<'_>) {
+        for recorder in self.0.iter_mut() {
+            recorder.lookups(t, node, lookups);
         }
     }
 

@@ -81,7 +81,10 @@ fn double_run(source: &Source, seeds: u64) -> (Swarm, Check) {
     let result = if let Some((run, _)) = swarm.mismatches.first() {
         (Verdict::Nondeterminism, format!("seed {:#x} is not the same run twice", run.item.seed))
     } else if let Some(run) = swarm.failures.first() {
-        (Verdict::Violation, format!("seed {:#x}: {}", run.item.seed, text::fail(&run.outcome)))
+        (
+            Verdict::Violation,
+            format!("seed {:#x}: {}", run.item.seed, text::fail(&run.plan, &run.outcome)),
+        )
     } else {
         (Verdict::Pass, format!("{} seeds of {SCENARIO} are the same run twice", swarm.repeated))
     };

@@ -31,7 +31,7 @@ pub(super) fn run(args: &ShrinkArgs, answer: &mut Answer) -> Ending {
     let path = args.output.clone().unwrap_or_else(|| args.case.with_extension("min.toml"));
     let small = answer.written(Small::write(&shrunk, &path));
     answer.json(json!({ "fail": shrunk.outcome.violation, "shrunk": small }));
-    let fail = text::fail(&shrunk.outcome);
+    let fail = text::fail(&shrunk.plan, &shrunk.outcome);
     answer.say(&format!(
         "FAIL {fail}\nshrunk: {}\n{} and {} before; {}\n",
         small.map_or_else(|| "no".to_owned(), |small| small.text()),

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use comfy_table::{
-    Cell, CellAlignment, ColumnConstraint, ContentArrangement, Table, TableComponent, presets,
-};
+use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, TableComponent, presets};
 use grapevine_engine::rules_off;
 use serde_json::{Value, json};
 
 use crate::execute::PANIC_RULE;
 use crate::expect;
+use crate::figures::Publishers;
 use crate::metric::{CONVERGE, FALSE_DOWNS, MEASURES, MEMBERS, RENEWALS};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
@@ -19,9 +18,6 @@ use crate::{figures, text};
 
 /// Width of tables in columns. It fits common terminals.
 const WIDTH: u16 = 96;
-
-/// Width of tables with many columns.
-const WIDE_WIDTH: u16 = 100;
 
 /// Cell text for a metric without a measurement.
 const NOTHING: &str = "-";
@@ -82,7 +78,9 @@ pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
                 [0.5, 0.99, 1.0].map(|it| at(it).unwrap_or_default()).join(", "),
             ),
         };
-        let promised = promises.iter().filter(|promise| promise.measure.name == measure.name);
+        let promised = promises
+            .iter()
+            .filter(|promise| promise.measures.iter().any(|it| it.name == measure.name));
         let promised = Vec::from_iter(promised.map(|it| format!("<= {}", it.promised.text())));
         add(&format!("{}{parts}", measure.label), &measured, &promised.join(", "));
     }
@@ -96,7 +94,7 @@ pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
 pub(super) fn of_messages(plan: &Plan, results: &Results) -> String {
     let mut all = table();
     all.set_header(["messages", ""]);
-    for (label, value, _) in figures::of_run(results) {
+    for (label, value, _) in figures::of_run(plan, results) {
         all.add_row(row(label, [value]));
     }
     let mut text = format!("{}\n{all}\n", figures::sentence(results));
@@ -105,7 +103,9 @@ pub(super) fn of_messages(plan: &Plan, results: &Results) -> String {
         let mut topics = table();
         topics.set_header(header("topic", figures::MAIN.iter().map(|figure| figure.label)));
         for topic in &results.topics {
-            let values = figures::MAIN.iter().map(|figure| (figure.value)(&topic.figures));
+            let values = figures::MAIN
+                .iter()
+                .map(|figure| figure.text(&topic.figures, Publishers::of(plan)));
             topics.add_row(row(&topic.name, values));
         }
         text += &format!("{}\n", wide(topics));
@@ -130,17 +130,11 @@ pub(super) fn header<'a>(first: &str, labels: impl Iterator<Item = &'a str>) -> 
     row(first, stacked)
 }
 
-/// Fits a table with many columns. Only names may be broken, since a number in two lines cannot be
-/// read.
+/// Fits a table with many columns. No cell is broken, so that a name can be copied into a flag.
 pub(super) fn wide(mut table: Table) -> Table {
-    table.set_width(WIDE_WIDTH);
+    table.set_content_arrangement(ContentArrangement::Disabled);
     for column in table.column_iter_mut() {
         column.set_padding((0, 1));
-        if column.index > 0 {
-            column.set_constraint(ColumnConstraint::ContentWidth);
-        } else {
-            column.set_delimiter('-');
-        }
     }
     table
 }
@@ -209,6 +203,7 @@ pub(super) fn json_of_run(plan: &Plan, outcome: &Outcome) -> Value {
         "seed": format!("{:#x}", plan.seed),
         "hash": format!("{:016x}", outcome.hash),
         "nodes": plan.nodes,
+        "names": plan.names,
         "faults": plan.faults.len(),
         "simulated_s": plan.end.as_secs_f64(),
         "violation": outcome.violation,
@@ -216,7 +211,7 @@ pub(super) fn json_of_run(plan: &Plan, outcome: &Outcome) -> Value {
         "rules_off": rules_off(plan),
         "counters": stats.counters,
         "messages": stats.messages,
-    "results": stats.results,
+        "results": stats.results,
     });
     with_metrics(value, &population)
 }

@@ -200,6 +200,7 @@ fn failures(swarm: &Swarm, sources: &[Source], answer: &mut Answer) {
         let violation = &failure.outcome.violation;
         if let Some(violation) = violation.as_ref().filter(|_| !all.is_empty()) {
             let repro = format!("simulate replay --seed {seed} {}", source.arguments());
+            let violation = violation.line(&failure.plan.names);
             answer.say(&format!("FAIL {violation}\nrepro: {repro} (commit {COMMIT})\n"));
         }
         all.push(json!({ "scenario": source.name, "seed": seed, "violation": violation }));

@@ -1,7 +1,7 @@
 //! `simulate what-if`: plays the usual outages on an operator's cluster, and prints what they cost.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -12,6 +12,7 @@ use super::answer::{self, Answer};
 use super::source::quoted;
 use super::what_if_args::WhatIfArgs;
 use super::{Ending, Verdict, summary};
+use crate::figures::Publishers;
 use crate::plan::Durability;
 use crate::render::{self, Recording};
 use crate::results::Figures;
@@ -38,19 +39,32 @@ pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> E
         std::fs::create_dir_all(directory).map_err(answer::at(directory))?;
     }
     answer.say(&wrapped("", &overview));
-    let played = play_all(args, &rehearsals, answer);
+    if let Some(directory) = &args.save {
+        for rehearsal in &rehearsals {
+            answer.written(answer::write(&file(directory, rehearsal, "toml"), &rehearsal.text));
+        }
+    }
+    let (played, recordings) = play_all(args, &rehearsals);
     let advice = what_if::advice(&cluster, &played);
     let notes = notes(&cluster, &rehearsals[0], &played);
     answer.say(&format!("{}\n", table(&played)));
-    for (heading, sentences) in [("What would help", &advice), ("How this was simulated", &notes)] {
-        if !sentences.is_empty() {
-            let list = String::from_iter(sentences.iter().map(|it| wrapped("- ", it)));
-            answer.say(&format!("\n{heading}:\n{list}"));
+    let mut remarks = vec![("What would help", &advice[..]), ("How this was simulated", &notes)];
+    remarks.retain(|(_, sentences)| !sentences.is_empty());
+    for (heading, sentences) in &remarks {
+        let list = String::from_iter(sentences.iter().map(|it| wrapped("- ", it)));
+        answer.say(&format!("\n{heading}:\n{list}"));
+    }
+    remarks.insert(0, ("The cluster", std::slice::from_ref(&overview)));
+    for ((rehearsal, played), recording) in rehearsals.iter().zip(&played).zip(recordings) {
+        if let (Some(directory), Some(recording)) = (&args.html, recording) {
+            let page =
+                render::html_with_remarks(&recording, &rehearsal.plan, &played.outcome, &remarks);
+            answer.written(answer::write(&file(directory, rehearsal, "html"), &page));
         }
     }
     let outages = Vec::from_iter(played.iter().map(|it| json_of(it, &to_survive)));
     answer.json(json!({"cluster": overview, "outages": outages, "advice": advice, "notes": notes}));
-    Ok(verdict(&played, &to_survive, answer))
+    Ok(verdict(&played, &rehearsals[0].plan.names, &to_survive, answer))
 }
 
 fn with_changes(mut cluster: Cluster, args: &WhatIfArgs) -> Result<Cluster, String> {
@@ -116,8 +130,8 @@ fn overview(cluster: &Cluster) -> String {
     )
 }
 
-/// Plays the outages side by side, and writes their files.
-fn play_all(args: &WhatIfArgs, rehearsals: &[Rehearsal], answer: &mut Answer) -> Vec<Played> {
+/// Plays the outages side by side.
+fn play_all(args: &WhatIfArgs, rehearsals: &[Rehearsal]) -> (Vec<Played>, Vec<Option<Recording>>) {
     // The longest runs begin first, so that all threads end at about the same time.
     let mut order = Vec::from_iter(0..rehearsals.len());
     order.sort_by_key(|index| std::cmp::Reverse(rehearsals[*index].plan.end));
@@ -132,30 +146,27 @@ fn play_all(args: &WhatIfArgs, rehearsals: &[Rehearsal], answer: &mut Answer) ->
         }
     });
     bar.finish_and_clear();
-    let done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let mut all = Vec::new();
-    for (played, written) in done.into_values() {
-        answer.written(written);
-        all.push(played);
-    }
-    all
+    done.into_inner().unwrap_or_else(PoisonError::into_inner).into_values().unzip()
 }
 
-/// Plays one outage. Also returns whether its files could be written.
-fn play(args: &WhatIfArgs, rehearsal: &Rehearsal) -> (Played, Result<(), String>) {
+fn file(directory: &Path, rehearsal: &Rehearsal, extension: &str) -> PathBuf {
+    directory.join(format!("{}.{extension}", rehearsal.outage.name()))
+}
+
+/// Plays one outage, and records it if a page is wanted.
+fn play(args: &WhatIfArgs, rehearsal: &Rehearsal) -> (Played, Option<Recording>) {
+    if args.html.is_none() {
+        return (rehearsal.play(None), None);
+    }
     let name = rehearsal.outage.name();
-    let file = |directory: &Path, extension: &str| directory.join(format!("{name}.{extension}"));
-    let scenario = args.save.as_deref().map(|directory| file(directory, "toml"));
-    let saved = scenario.as_ref().map_or(Ok(()), |path| answer::write(path, &rehearsal.text));
-    let Some(directory) = &args.html else { return (rehearsal.play(None), saved) };
+    let scenario = args.save.as_deref().map(|directory| file(directory, rehearsal, "toml"));
     let again = match &scenario {
         Some(path) => format!("simulate run {} --html run.html", quoted(&path.to_string_lossy())),
         None => format!("simulate what-if --outage {name} --html . # with the same cluster"),
     };
     let mut recording = Recording::new(&rehearsal.plan).named(again);
     let played = rehearsal.play(Some(&mut recording));
-    let page = render::html(&recording, &rehearsal.plan, &played.outcome);
-    (played, answer::write(&file(directory, "html"), &page).and(saved))
+    (played, Some(recording))
 }
 
 fn table(played: &[Played]) -> comfy_table::Table {
@@ -164,12 +175,8 @@ fn table(played: &[Played]) -> comfy_table::Table {
     table.set_header(summary::header("outage", labels));
     for it in played {
         let values = it.results().map(|results| {
-            let values = figures::MAIN.iter().map(|figure| match figure.label {
-                figures::PUBLISHER_WAIT if results.total.never_acknowledged > 0 => {
-                    "for good".to_owned()
-                }
-                _ => (figure.value)(&results.total),
-            });
+            let values =
+                figures::MAIN.iter().map(|figure| figure.text(&results.total, Publishers::Retry));
             Vec::from_iter(values.chain([figures::single_replica(results)]))
         });
         let unknown = || vec!["?".to_owned(); figures::MAIN.len() + 1];
@@ -182,7 +189,7 @@ fn table(played: &[Played]) -> comfy_table::Table {
 fn notes(cluster: &Cluster, first: &Rehearsal, played: &[Played]) -> Vec<String> {
     let mut notes = vec![
         "Publishers use all nodes evenly and repeat what fails. Every channel has consumers. \
-         Clients reach every node that runs, also in a zone that is cut off."
+         Clients reach every node that runs, also one that is cut off from the others."
             .to_owned(),
     ];
     let lag = text::time(CONSUMER_LAG);
@@ -235,11 +242,17 @@ fn json_of(played: &Played, to_survive: &Selection<'_>) -> Value {
 }
 
 /// Prints the last lines, and returns the exit code.
-fn verdict(played: &[Played], to_survive: &Selection<'_>, answer: &mut Answer) -> Verdict {
+fn verdict(
+    played: &[Played],
+    names: &[String],
+    to_survive: &Selection<'_>,
+    answer: &mut Answer,
+) -> Verdict {
     let mut verdict = Verdict::Pass;
     for it in played {
         if let Some(violation) = &it.outcome.violation {
             verdict = Verdict::Undecided;
+            let violation = violation.line(names);
             answer.say(&format!(
                 "\nUNDECIDED In {}, a rule was broken, which is a bug in Grapevine: {violation}\n\
                  Please report it with the scenario that --save writes.\n",

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::answer::Answer;
 use super::args::Stop;
 use super::trace_file;
+use crate::expect::Miss;
 use crate::plan::Plan;
 use crate::text;
 use crate::trace::{Record, Recorder, Sample, What};
@@ -25,6 +26,8 @@ pub(super) struct Window {
     lines_after: usize,
     before: VecDeque<Record>,
     after: Vec<Record>,
+    /// The events up to a missed deadline, if the moment is the repair that came after it.
+    deadline: Option<Box<Self>>,
 }
 
 impl Window {
@@ -32,7 +35,15 @@ impl Window {
     pub(super) fn around(stop: Stop, node: Option<u32>, lines: usize) -> Self {
         let lines_after = if stop == Stop::Invariant { 0 } else { lines / AFTER_SHARE };
         let lines_before = lines - lines_after;
-        Self { stop, node, lines_before, lines_after, before: VecDeque::new(), after: Vec::new() }
+        Self {
+            stop,
+            node,
+            lines_before,
+            lines_after,
+            before: VecDeque::new(),
+            after: Vec::new(),
+            deadline: None,
+        }
     }
 
     /// Keeps the last `lines` events before `until`.
@@ -40,16 +51,39 @@ impl Window {
         Self { lines_before: lines, lines_after: 0, ..Self::around(Stop::Time(until), node, lines) }
     }
 
+    /// Keeps `lines` events: those before a missed deadline, and those around the repair.
+    pub(super) fn of_miss(miss: &Miss, node: Option<u32>, lines: usize) -> Self {
+        let Some((repair, _)) = miss.repair() else {
+            return Self::around(Stop::Time(miss.at()), node, lines);
+        };
+        let third = lines / 3;
+        Self {
+            lines_before: third,
+            lines_after: lines - 2 * third,
+            deadline: Some(Box::new(Self::until(miss.at(), node, third))),
+            ..Self::around(Stop::Event(repair.event.saturating_sub(1)), node, lines)
+        }
+    }
+
     /// The events as text, one a line.
     pub(super) fn text(&self, plan: &Plan) -> String {
         let line = |record| line(record, plan);
-        let mark = (self.stop != Stop::Invariant).then(|| "  ---------- here\n".to_owned());
-        self.before.iter().map(line).chain(mark).chain(self.after.iter().map(line)).collect()
+        let before = String::from_iter(self.before.iter().map(line));
+        let after = String::from_iter(self.after.iter().map(line));
+        match &self.deadline {
+            Some(deadline) => {
+                let early = String::from_iter(deadline.before.iter().map(line));
+                format!("{early}  ---------- deadline\n{before}  ---------- repair\n{after}")
+            }
+            None if self.stop == Stop::Invariant => before,
+            None => format!("{before}  ---------- here\n{after}"),
+        }
     }
 
     /// The events as JSON.
     pub(super) fn json(&self) -> Value {
-        let before: Vec<Value> = self.before.iter().map(trace_file::object).collect();
+        let early = self.deadline.iter().flat_map(|deadline| &deadline.before);
+        let before: Vec<Value> = early.chain(&self.before).map(trace_file::object).collect();
         let after: Vec<Value> = self.after.iter().map(trace_file::object).collect();
         json!({ "before": before, "after": after })
     }
@@ -68,6 +102,11 @@ impl Recorder for Window {
         if self.node.is_some() && record.n != self.node {
             return;
         }
+        if let Some(deadline) = &mut self.deadline
+            && deadline.is_before(record)
+        {
+            return deadline.record(record);
+        }
         if !self.is_before(record) {
             if self.after.len() < self.lines_after {
                 self.after.push(record.clone());
@@ -84,7 +123,10 @@ impl Recorder for Window {
 /// One event in a line.
 pub(super) fn line(record: &Record, plan: &Plan) -> String {
     let seconds = record.t as f64 / 1e9;
-    let node = record.n.map_or_else(|| "      -".to_owned(), |node| format!("node {node:>2}"));
+    let node = record.n.map_or_else(
+        || "      -".to_owned(),
+        |node| format!("node {:>2}", text::node(plan, node as usize)),
+    );
     format!("{:>8}  {seconds:>11.6}s  {node}  {}\n", record.i, text::event(&record.what, plan))
 }
 

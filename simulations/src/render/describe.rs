@@ -100,7 +100,7 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
             let then = restart.map(|after| format!("starts again {} later", text::time(after)));
             let then = then.as_deref().unwrap_or("stays down");
             let place = if *moves { ", at another address" } else { "" };
-            format!("node {node} is killed and {then}{}{place}", self::disk(*disk))
+            format!("node {node} is killed and {then}{}{place}", self::disk(*disk, plan))
         }
         Fault::Start { .. } => format!("node {node} joins"),
         Fault::Leave { .. } => format!("node {node} leaves gracefully"),
@@ -239,13 +239,13 @@ fn bad_link(plan: &Plan, from: &[usize], to: &[usize], link: &Link) -> String {
     format!("{which} {traits}")
 }
 
-fn disk(fate: DiskFate) -> String {
+fn disk(fate: DiskFate, plan: &Plan) -> String {
     match fate {
         DiskFate::Keep | DiskFate::Destroyed => String::new(),
         DiskFate::PowerLoss => ", as after a power failure".into(),
         DiskFate::Lose => ", with an empty disk".into(),
         DiskFate::Old(age) => format!(", with its disk rolled back by {}", text::time(age)),
-        DiskFate::CloneOf(node) => format!(", with a copy of node {node}'s disk"),
+        DiskFate::CloneOf(node) => format!(", with a copy of node {}'s disk", plan.name_of(node)),
     }
 }
 

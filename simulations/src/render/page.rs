@@ -4,20 +4,22 @@ use std::collections::BTreeSet;
 
 use maud::{Markup, PreEscaped, html};
 
-use crate::outcome::{Outcome, Violation};
+use crate::figures::{self, Publishers};
+use crate::outcome::Outcome;
 use crate::plan::{Class, Plan};
+use crate::render::answers::Answers;
 use crate::render::describe::{self, time};
 use crate::render::recording::Recording;
 use crate::render::scene::Scene;
-use crate::render::story;
-use crate::{figures, rules, text};
+use crate::render::{failure, story};
 
-const SCRIPTS: [&str; 6] = [
+const SCRIPTS: [&str; 7] = [
     include_str!("assets/data.js"),
     include_str!("assets/draw.js"),
     include_str!("assets/heat.js"),
     include_str!("assets/queues.js"),
     include_str!("assets/now.js"),
+    include_str!("assets/lookups.js"),
     include_str!("assets/control.js"),
 ];
 /// Legend: term, CSS class of its colour, explanation.
@@ -64,21 +66,35 @@ const TERMS: [(&str, &str, &str); 8] = [
 
 /// The page of a run, as one file of HTML. Equal runs give equal bytes.
 pub fn page(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
+    page_with_remarks(recording, plan, outcome, &[])
+}
+
+/// The page of a run with further sections, each a heading and its sentences.
+pub(crate) fn page_with_remarks(
+    recording: &Recording,
+    plan: &Plan,
+    outcome: &Outcome,
+    remarks: &[(&str, &[String])],
+) -> String {
+    let classes = story::causes(recording, plan).iter().map(|it| it.class).collect();
     let scene = Scene::new(recording, plan, outcome);
     let headline = story::headline(recording, plan, outcome);
     let script = format!("(() => {{\n'use strict';\n{}\n}})();", SCRIPTS.concat());
     let body = html! {
         (head(recording, plan, outcome, &headline))
         main {
-            (stage(&scene, story::causes(recording, plan).iter().map(|it| it.class).collect()))
+            (stage(&scene, &recording.answers, classes))
             div class="below" {
-                @if let Some(violation) = &outcome.violation {
-                    (broken(recording, plan, violation))
-                }
+                (failure::section(recording, plan, outcome))
                 (topics(plan, outcome))
                 (milestones(recording, plan, outcome))
-                (how())
-                (traffic(recording))
+                @for (heading, sentences) in remarks {
+                    section {
+                        h2 { (heading) }
+                        ul class="remarks" { @for sentence in *sentences { li { (sentence) } } }
+                    }
+                }
+                @if scene.gossip { (how()) (traffic(recording)) }
                 (again(recording, plan, outcome))
             }
         }
@@ -95,20 +111,30 @@ fn seed(plan: &Plan) -> String {
     format!("{:#x}", plan.seed)
 }
 
+/// What went wrong in a run, in a few words each.
+fn failures(plan: &Plan, outcome: &Outcome) -> Vec<String> {
+    if let Some(violation) = &outcome.violation {
+        let what = if violation.is_promise() { "Expectation" } else { "Rule" };
+        return vec![format!("{what} {} failed", violation.rule)];
+    }
+    let mut failures = Vec::new();
+    let Some(results) = &outcome.stats.results else { return failures };
+    if results.total.lost > 0 {
+        failures.push("Messages were lost, as the settings allow".to_owned());
+    }
+    if Publishers::of(plan).wait_for_good(&results.total) {
+        failures.push("Publishers are refused for good".to_owned());
+    }
+    failures
+}
+
 fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -> Markup {
+    let failures = failures(plan, outcome);
     html! {
         header {
             p class="eyebrow" {
-                @match &outcome.violation {
-                    None if outcome.stats.results.as_ref().is_some_and(|it| it.total.lost > 0) => {
-                        span class="verdict broken" { "Messages were lost, as the settings allow" }
-                    }
-                    None => span class="verdict" { "All rules held" },
-                    Some(violation) => {
-                        @let what = if violation.is_promise() { "Expectation" } else { "Rule" };
-                        span class="verdict broken" { (what) " " (violation.rule) " failed" }
-                    }
-                }
+                @for failure in &failures { span class="verdict broken" { (failure) } }
+                @if failures.is_empty() { span class="verdict" { "All rules held" } }
                 b { (plan.name) }
                 span { "seed " (seed(plan)) }
                 span { (describe::count(plan.nodes as u64)) " nodes" }
@@ -118,7 +144,7 @@ fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -
             @match outcome.stats.results.as_ref().filter(|_| outcome.violation.is_none()) {
                 Some(results) => {
                     h1 { (figures::sentence(results)) }
-                    (list("figures", figures::of_run(results)))
+                    (list("figures", figures::of_run(plan, results)))
                     p class="lead" { (headline) }
                     (list("figures minor", story::metrics(recording, plan, outcome)))
                 }
@@ -163,7 +189,7 @@ fn topics(plan: &Plan, outcome: &Outcome) -> Markup {
                         tr {
                             td { (topic.name) }
                             @for figure in &figures::MAIN {
-                                td class="n" { ((figure.value)(&topic.figures)) }
+                                td class="n" { (figure.text(&topic.figures, Publishers::of(plan))) }
                             }
                         }
                     }
@@ -179,7 +205,7 @@ fn term(word: &str, meaning: &str) -> Markup {
     html! { span class="term" tabindex="0" { (word) span role="tooltip" { (meaning) } } }
 }
 
-fn stage(scene: &Scene, classes: BTreeSet<Class>) -> Markup {
+fn stage(scene: &Scene, answers: &Answers, classes: BTreeSet<Class>) -> Markup {
     html! {
         section aria-label="The run" {
             div class="bar-of-hands" {
@@ -222,15 +248,46 @@ fn stage(scene: &Scene, classes: BTreeSet<Class>) -> Markup {
                     ul id="words" aria-live="polite" {}
                 }
             }
+            @if scene.gossip { (follow(answers)) }
+        }
+    }
+}
+
+/// The frame in which `lookups.js` shows the answers for one topic.
+fn follow(answers: &Answers) -> Markup {
+    let Some(first) = answers.first() else { return html! {} };
+    html! {
+        div class="follow" {
+            h2 { "Lookups of one topic" }
+            p {
+                label for="topic" { "Topic " }
+                select id="topic" {
+                    @for name in answers.names() { option selected[name == first] { (name) } }
+                }
+                span id="truth" {}
+            }
+            table {
+                thead { tr {
+                    th { "Node" } th { "Producers" } th { "Channels" }
+                    th { "Missing" } th { "Listed, but gone" }
+                } }
+                tbody id="answers" {}
+            }
+            @if answers.is_full() { p class="small" { "Further topics were not recorded." } }
         }
     }
 }
 
 fn legend(scene: &Scene, classes: &BTreeSet<Class>) -> Markup {
+    let is_drawn = |swatch| match swatch {
+        "cut" => classes.contains(&Class::Partition),
+        "missing" | "phantom" => scene.gossip,
+        _ => true,
+    };
     html! {
         ul class="legend" {
             @for (word, swatch, meaning) in TERMS {
-                @if swatch != "cut" || classes.contains(&Class::Partition) {
+                @if is_drawn(swatch) {
                     li { i class={ "swatch " (swatch) } {} (term(word, meaning)) }
                 }
                 @if swatch == "right" {
@@ -345,117 +402,5 @@ fn again(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
             }
             p class="small" { "Fingerprint " code { (format!("{:016x}", outcome.hash)) } }
         }
-    }
-}
-
-fn broken(recording: &Recording, plan: &Plan, violation: &Violation) -> Markup {
-    let fields: Vec<(&str, &str)> =
-        violation.what.split_whitespace().filter_map(|field| field.split_once('=')).collect();
-    html! {
-        section class="wide broken-box" {
-            h2 {
-                (if violation.is_promise() { "Expectation " } else { "Rule " })
-                (violation.rule) ": " (violation.name.replace('-', " "))
-            }
-            @if let Some(rule) = rules::all().find(|rule| rule.id == violation.rule) {
-                p { (rule.meaning) }
-            }
-            p { code { (violation.what) } }
-            @if !violation.is_promise() {
-                p {
-                    @match violation.node {
-                        Some(node) => { "At node " (plan.name_of(node)) ", after " }
-                        None => { "At an unknown node, after " }
-                    }
-                    (time(violation.at.as_nanos() as u64)) ". "
-                    button type="button" id="close" { "Show the moment" }
-                }
-                @if let Some(node) = violation.node {
-                    (two_views(recording, plan, node, &fields))
-                }
-                (why(recording, plan))
-            }
-        }
-    }
-}
-
-/// A table of the node's view beside the true state, where both differ.
-fn two_views(recording: &Recording, plan: &Plan, node: usize, fields: &[(&str, &str)]) -> Markup {
-    if recording.applied.is_empty() || node >= recording.nodes {
-        return html! {};
-    }
-    let owner = |name: &str| fields.iter().any(|(key, value)| *key == "owner" && *value == name);
-    let is_right = |other: usize| {
-        recording.views.lists(node, other) == recording.views.runs(other)
-            && recording.applied[node * recording.nodes + other].1 == recording.written[other]
-    };
-    let others = (0..recording.nodes).filter(|other| *other != node);
-    let (rows, right): (Vec<usize>, Vec<usize>) =
-        others.partition(|other| !is_right(*other) || owner(&other.to_string()));
-    let more = rows.len().saturating_sub(ROWS_MAX);
-    html! {
-        h2 { "The view of node " (node) " and the actual state" }
-        div class="scroll" tabindex="0" role="group" aria-label="View of the node" { table {
-            thead { tr {
-                th { "Node" } th { "Node " (node) " saw it as" } th { "Actual state" }
-                th class="n" { "Version held" } th class="n" { "Version written" }
-            } }
-            tbody {
-                @for other in rows.into_iter().take(ROWS_MAX) {
-                    @let held = recording.views.lists(node, other);
-                    @let runs = recording.views.runs(other);
-                    @let version = recording.applied[node * recording.nodes + other].1;
-                    tr {
-                        td class=[owner(&other.to_string()).then_some("bad")] { (other) }
-                        td class=[(held != runs).then_some("bad")] {
-                            (if held { "a member" } else { "not a member" })
-                        }
-                        td { (if runs { "running" } else { "not running" }) }
-                        td class=(if version == recording.written[other] { "n" } else { "n bad" }) {
-                            (version)
-                        }
-                        td class="n" { (recording.written[other]) }
-                    }
-                }
-            }
-        } }
-        p class="small" {
-            @if more > 0 { (describe::count(more as u64)) " more differ. " }
-            @if !right.is_empty() {
-                "Its view of " (describe::the_nodes(plan, &right)) " was correct."
-            }
-        }
-    }
-}
-
-/// Maximum number of rows in that table. Further ones are only counted.
-const ROWS_MAX: usize = 40;
-
-fn why(recording: &Recording, plan: &Plan) -> Markup {
-    let Some(history) = recording.history.as_ref().filter(|it| !it.why.is_empty()) else {
-        return html! {};
-    };
-    html! {
-        h2 { "What led to it" }
-        p class="small" {
-            "These are the last events that may have contributed, oldest first. Their packets are \
-             drawn thick in the diagram."
-        }
-        div class="scroll" tabindex="0" role="group" aria-label="Events" { table {
-            thead { tr { th { "Time" } th { "Node" } th { "Event" } } }
-            tbody {
-                @for record in &history.why {
-                    tr {
-                        td {
-                            button type="button" class="jump" data-t=(record.t as f64 / 1e6) {
-                                (format!("{:.3} s", record.t as f64 / 1e9))
-                            }
-                        }
-                        td { @if let Some(node) = record.n { (node) } }
-                        td { (text::event(&record.what, plan)) }
-                    }
-                }
-            }
-        } }
     }
 }

@@ -8,13 +8,17 @@ use std::time::Duration;
 
 use grapevine_engine::BlockedLinks;
 
-use crate::outcome::Violation;
+use crate::execute::execute;
+use crate::expect::{self, Miss};
+use crate::outcome::{Outcome, Violation};
 use crate::plan::{DiskFate, Fault, Partition, Plan};
+use crate::render::answers::Answers;
 use crate::render::heat::Heat;
 use crate::render::partitions;
 use crate::render::traffic::{Traffic, push_recent};
 use crate::render::views::Views;
 use crate::trace::{MemberChange, ProcessChange, Record, Recorder, Sample, What};
+use crate::world::Lookups;
 
 /// Records a run for [`html`](super::html) and [`svg`](super::svg()).
 ///
@@ -27,6 +31,7 @@ pub struct Recording {
     pub(super) views: Views,
     pub(super) traffic: Traffic,
     pub(super) heat: Heat,
+    pub(super) answers: Answers,
     /// For each node: time, new state and epoch of each change.
     pub(super) process_changes: Vec<Vec<(u64, ProcessChange, u64)>>,
     /// For each fault of the plan: its real start and end.
@@ -47,6 +52,8 @@ pub struct Recording {
     faults: Vec<Fault>,
     /// The last events of the run.
     recent: VecDeque<Record>,
+    /// The expectation that this run is known to miss.
+    miss: Option<Miss>,
 }
 
 /// Start and end of a fault, in ns.
@@ -84,6 +91,7 @@ impl Recording {
         Self {
             nodes: plan.nodes,
             views: Views::new(plan),
+            answers: Answers::new(plan.nodes, None),
             traffic: Traffic::new(plan, &groups),
             process_changes: vec![Vec::new(); plan.nodes],
             spans: vec![Span::default(); plan.faults.len()],
@@ -99,6 +107,34 @@ impl Recording {
     pub fn named(mut self, command: String) -> Self {
         self.command = Some(command);
         self
+    }
+
+    /// Records the run again if it missed an expectation. Only its end tells which topic, packets
+    /// and events have to be kept for that.
+    pub fn focused(self, plan: &Plan, outcome: &Outcome) -> Self {
+        let Some(miss) = expect::miss(plan, outcome) else { return self };
+        let topic = miss.view().and_then(|view| view.topic.clone());
+        let mut again = Self {
+            answers: Answers::new(plan.nodes, topic),
+            miss: Some(miss),
+            command: self.command,
+            ..Self::new(plan)
+        };
+        execute(plan, Some(&mut again));
+        again
+    }
+
+    /// Keeps the packets and the causes of a missed expectation, once `next` is beyond its repair.
+    fn pass_miss(&mut self, next: &Record) {
+        let Some(miss) = self.miss.as_ref().filter(|_| self.history.is_none()) else { return };
+        let is_beyond = match miss.repair() {
+            Some((repair, _)) => next.i > repair.event,
+            None => Duration::from_nanos(next.t) > miss.at(),
+        };
+        if is_beyond {
+            self.traffic.edge(next.t);
+            self.history = Some(CausalHistory::of(&self.recent, Some(miss.node())));
+        }
     }
 
     /// Nodes in the order of their lanes.
@@ -205,6 +241,9 @@ impl Recording {
     fn process(&mut self, t: u64, node: usize, to: ProcessChange, epoch: u64) {
         self.process_changes[node].push((t, to, epoch));
         self.views.process(t, node, to);
+        if matches!(to, ProcessChange::Crashed | ProcessChange::Left) {
+            self.answers.ended(t, node);
+        }
         for notice in self.noticed.iter_mut() {
             notice.is_spoiled |= notice.is_open;
         }
@@ -214,6 +253,7 @@ impl Recording {
 
 impl Recorder for Recording {
     fn record(&mut self, record: &Record) {
+        self.pass_miss(record);
         push_recent(&mut self.recent, record.clone(), RECENT_MAX);
         self.traffic.record(record);
         self.end = self.end.max(record.t);
@@ -245,10 +285,16 @@ impl Recorder for Recording {
         self.views.sampled(sample.t);
     }
 
+    fn lookups(&mut self, t: u64, node: usize, lookups: &Lookups<'_>) {
+        self.answers.update(t, node, lookups);
+    }
+
     fn end(&mut self, at: Duration, violation: Option<&Violation>) {
         self.end = at.as_nanos() as u64;
         self.traffic.end(self.end, violation.is_some());
-        self.history = violation.map(|violation| CausalHistory::of(&self.recent, violation));
+        if let Some(violation) = violation {
+            self.history = Some(CausalHistory::of(&self.recent, violation.node));
+        }
     }
 }
 
@@ -267,10 +313,10 @@ pub(super) struct CausalHistory {
 }
 
 impl CausalHistory {
-    /// Follows the causes back from the end of the run, where the rule broke.
-    fn of(recent: &VecDeque<Record>, violation: &Violation) -> Self {
+    /// Follows the causes back from the last of the `recent` events of a node.
+    fn of(recent: &VecDeque<Record>, node: Option<usize>) -> Self {
         let mut history = Self::default();
-        let mut reached = BTreeSet::from_iter(violation.node.map(|node| node as u32));
+        let mut reached = BTreeSet::from_iter(node.map(|node| node as u32));
         let mut wanted = BTreeSet::new();
         for record in recent.iter().rev() {
             let is_cause = match &record.what {

@@ -10,8 +10,10 @@ use grapevine_engine::BlockedLinks;
 use serde::Serialize;
 
 use self::planes::{HeatPlanes, heat};
+use crate::expect;
 use crate::outcome::Outcome;
 use crate::plan::{Fault, Plan};
+use crate::render::answers::Topic;
 use crate::render::describe;
 
 use crate::render::partitions::LANES_MAX;
@@ -62,6 +64,10 @@ pub(super) struct Scene {
     #[serde(rename = "chapters")]
     milestones: Vec<Milestone>,
     broken: Option<Broken>,
+    /// The changes of the answers, for each topic that the page can follow.
+    lookups: Vec<Topic>,
+    /// Whether the errors of lookups and the traffic of gossip are shown.
+    pub gossip: bool,
 }
 
 /// The lanes of publishes, backlog and failovers.
@@ -149,7 +155,9 @@ struct Messages {
 
 #[derive(Debug, Serialize)]
 struct Broken {
-    t: u64,
+    t: f64,
+    /// The time of the repair, or else `t`.
+    until: f64,
     /// `None`: no single node broke the rule, or the node is unknown.
     node: Option<usize>,
     rule: String,
@@ -217,11 +225,9 @@ impl Scene {
                 .into_iter()
                 .map(|milestone| Milestone { t: ms(milestone.t), ..milestone })
                 .collect(),
-            broken: outcome.violation.as_ref().map(|violation| Broken {
-                t: violation.at.as_millis() as u64,
-                node: violation.node,
-                rule: violation.rule.clone(),
-            }),
+            broken: broken(plan, outcome),
+            lookups: recording.answers.topics(),
+            gossip: outcome.violation.is_some() || !is_only_about_messages(plan),
         }
     }
 
@@ -230,6 +236,23 @@ impl Scene {
         // `<` occurs only in strings, where JSON allows this escape.
         serde_json::to_string(self).unwrap_or_default().replace('<', "\\u003c")
     }
+}
+
+fn broken(plan: &Plan, outcome: &Outcome) -> Option<Broken> {
+    let violation = outcome.violation.as_ref()?;
+    let repair = expect::miss(plan, outcome).and_then(|miss| miss.repair());
+    Some(Broken {
+        t: violation.at.as_secs_f64() * 1e3,
+        until: repair.map_or(violation.at, |(_, at)| at).as_secs_f64() * 1e3,
+        node: violation.node,
+        rule: violation.rule.clone(),
+    })
+}
+
+/// Whether a plan has an operator's topics and no others, as those of `what-if` have.
+fn is_only_about_messages(plan: &Plan) -> bool {
+    let has_named_topics = plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some());
+    has_named_topics && plan.workload.churn == 0.0 && plan.workload.initial == 0
 }
 
 /// `zone b` or `region b`, or nothing.

@@ -19,6 +19,9 @@ pub fn log(plan: &Plan, trace: &Trace) -> String {
             sent.insert(id, None);
         }
     }
+    // ShiViz ends the name of a host at a space, and reads the clocks as JSON.
+    let is_special = |c: char| c.is_whitespace() || c.is_control() || c == '"' || c == '\\';
+    let hosts = Vec::from_iter((0..plan.nodes).map(|it| plan.name_of(it).replace(is_special, "_")));
     let mut log = String::new();
     for record in &trace.records {
         let Some(node) = record.n.map(|node| node as usize).filter(|node| *node < plan.nodes)
@@ -43,11 +46,16 @@ pub fn log(plan: &Plan, trace: &Trace) -> String {
             _ => clocks[node][node] += 1,
         }
         let seconds = record.t as f64 / 1e9;
-        let _ = write!(log, "{seconds:.6} {}\nnode-{node} {{", text::event(&record.what, plan));
+        let _ = write!(
+            log,
+            "{seconds:.6} {}\nnode-{} {{",
+            text::event(&record.what, plan),
+            hosts[node]
+        );
         let known = clocks[node].iter().enumerate().filter(|(_, count)| **count > 0);
         for (index, (other, count)) in known.enumerate() {
             let comma = if index == 0 { "" } else { ", " };
-            let _ = write!(log, "{comma}\"node-{other}\": {count}");
+            let _ = write!(log, "{comma}\"node-{}\": {count}", hosts[other]);
         }
         log.push_str("}\n");
     }

@@ -1,9 +1,11 @@
 //! Describes a run in sentences: a headline, metrics, and milestones.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::expect;
 use crate::outcome::Outcome;
 use crate::plan::{Class, DiskFate, Fault, Plan};
 use crate::render::describe::{self, sentence, time};
@@ -308,16 +310,7 @@ pub(super) fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) 
     takeovers(plan, outcome, &mut add);
     let begun = causes.first().map_or(0, |cause| cause.from);
     verdicts(recording, plan, begun, &mut add);
-    if let Some(violation) = &outcome.violation {
-        let t = violation.at.as_nanos() as u64;
-        let text = if violation.is_promise() {
-            format!("The run ends, and expectation {} is not met.", violation.rule)
-        } else {
-            let node = violation.node.map(|node| format!(" at node {}", plan.name_of(node)));
-            format!("Rule {} breaks{}.", violation.rule, node.unwrap_or_default())
-        };
-        add(t, "broken", text, false);
-    } else if causes.iter().any(|cause| !cause.is_for_good(plan)) {
+    if outcome.violation.is_none() && causes.iter().any(|cause| !cause.is_for_good(plan)) {
         let from = last_end(recording, &causes);
         if let Some(at) = recording.views.agreed_from(from, recording.end) {
             let again = match at - from {
@@ -336,6 +329,35 @@ pub(super) fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) 
     while milestones.len() > MILESTONES_MAX {
         // The middle of a long run is the least interesting part.
         milestones.remove(milestones.len() / 2);
+    }
+    milestones.extend(of_failure(plan, outcome));
+    milestones.sort_by_key(|milestone| milestone.t);
+    milestones
+}
+
+/// The milestones of a broken rule, or of a missed expectation and its repair.
+fn of_failure(plan: &Plan, outcome: &Outcome) -> Vec<Milestone> {
+    let Some(violation) = &outcome.violation else { return Vec::new() };
+    let rule = &violation.rule;
+    let miss = expect::miss(plan, outcome);
+    let text = match &miss {
+        Some(miss) => format!("Expectation {rule} is missed. {}", miss.problem(plan)),
+        None if violation.is_promise() => format!("Expectation {rule} is missed."),
+        None => {
+            let node = violation.node.map(|node| format!(" at node {}", plan.name_of(node)));
+            format!("Rule {rule} breaks{}.", node.unwrap_or_default())
+        }
+    };
+    // The page counts in ms. Rounding up makes a click on the repair show its result.
+    let milestone = |at: Duration, class, text| Milestone {
+        t: (at.as_nanos() as u64).next_multiple_of(1_000_000),
+        class,
+        text,
+        is_minor: false,
+    };
+    let mut milestones = vec![milestone(violation.at, "broken", text)];
+    if let Some((at, text)) = miss.and_then(|miss| miss.ending(plan)) {
+        milestones.push(milestone(at, "notice", text));
     }
     milestones
 }

@@ -90,7 +90,10 @@ impl Point {
             metrics: metrics.iter().map(|metric| metric.of(&swarm.population)).collect(),
             runs: swarm.population.runs,
             failed: swarm.failed,
-            failure: swarm.failures.first().map(|run| (run.item.seed, text::fail(&run.outcome))),
+            failure: swarm
+                .failures
+                .first()
+                .map(|run| (run.item.seed, text::fail(&run.plan, &run.outcome))),
         }
     }
 }

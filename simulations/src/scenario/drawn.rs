@@ -285,13 +285,13 @@ mod tests {
 
     #[test]
     fn words_are_read() {
-        for text in ["keep", "power_loss", "lose", "old(2s)", "clone(3)"] {
+        for text in ["keep", "power_loss", "lose", "old(2s)"] {
             assert!(disk_fate(&text.into()).is_ok(), "{text}");
         }
         for text in ["90s", "heal + 60s", "never", "5s..10s", "heal + 1s..2s"] {
             assert!(When::of(&text.into()).is_ok(), "{text}");
         }
-        for text in ["old", "old(2)", "clone(x)", "kept"] {
+        for text in ["old", "old(2)", "kept"] {
             assert!(disk_fate(&text.into()).is_err(), "{text}");
         }
         for text in ["", "heal - 5s", "heal 5s", "healed", "5"] {

@@ -373,6 +373,8 @@ fn expect(table: &Key<'_>, heals: bool) -> Checked<Expect> {
         staleness_p50: staleness.get("p50").draw(),
         staleness_p99: staleness.get("p99").draw(),
         staleness_max: staleness.get("max").draw(),
+        staleness_during_faults: staleness.is_there()
+            && staleness.get("when").string() != Some("fault_free"),
         phantom_max: table.get("phantom_max").draw(),
         false_down: table.get("false_down").exact(),
         bytes_idle: bytes.get("idle").exact(),

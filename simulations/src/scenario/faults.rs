@@ -164,8 +164,14 @@ impl Repetition<'_> {
                 place.only_if(!node.is_there(), format!("{name} already says which node"))?;
                 let message = format!("the fault has no node: write {name} = {{ node = 1 }}");
                 let nodes = self.nodes()?.map_or_else(|| self.action.refuse(message), Ok)?;
-                self.check_clone(if node.is_there() { &node } else { &place })?;
-                let piece = |node| Ok((self.at, self.lasts, make(&self.action, node)?));
+                let original = self.cloned_node(if node.is_there() { &node } else { &place })?;
+                let piece = |node| {
+                    let mut fault = make(&self.action, node)?;
+                    if let (Fault::Crash { disk, .. }, Some(of)) = (&mut fault, original) {
+                        *disk = DiskFate::CloneOf(of);
+                    }
+                    Ok((self.at, self.lasts, fault))
+                };
                 nodes.into_iter().map(piece).collect()
             }
             Make::Where(make) => make(self),
@@ -184,14 +190,19 @@ impl Repetition<'_> {
         self.context.node_set.select_some(&key.drawn_as("fault.node"))
     }
 
-    /// Refuses the copy of a disk that does not exist, or that the selected `nodes` have already.
-    fn check_clone(&self, nodes: &Key<'_>) -> Checked {
+    /// The node in `disk = "clone(..)"`. It must not be among the selected `nodes`.
+    fn cloned_node(&self, nodes: &Key<'_>) -> Checked<Option<usize>> {
+        let node_set = &self.context.node_set;
         let disk = self.action.get("disk");
-        let Some(Ok(DiskFate::CloneOf(of))) = disk.value().map(disk_fate) else { return Ok(()) };
-        self.context.node_set.check(&disk, &[of])?;
-        let nodes = nodes.value().map(Nodes::of);
-        let is_own = matches!(nodes, Some(Ok(Nodes::List(all))) if all.contains(&of));
-        disk.require(!is_own, format!("node {of}'s disk would be a copy of itself"))
+        let Some(name) = disk.value().and_then(cloned_name) else { return Ok(None) };
+        let of = node_set.one_named(&disk, name)?;
+        let is_listed = matches!(
+            nodes.value().map(Nodes::of),
+            Some(Ok(Nodes::List(_) | Nodes::Name(_) | Nodes::Several(_)))
+        );
+        let is_own = is_listed && node_set.select(nodes)?.is_some_and(|all| all.contains(&of));
+        let message = format!("node {}'s disk would be a copy of itself", node_set.name_of(of));
+        disk.require(!is_own, message).map(|()| Some(of))
     }
 
     /// With `flap`, repeats each piece while the fault lasts.
@@ -212,7 +223,12 @@ impl Repetition<'_> {
     }
 }
 
-/// Parses the state of a disk at a restart.
+/// The name or the number in `clone(n2)`.
+pub(super) fn cloned_name(value: &toml::Value) -> Option<&str> {
+    value.as_str()?.strip_prefix("clone(")?.strip_suffix(')').map(str::trim)
+}
+
+/// Parses the state of a disk at a restart. A clone is read apart, because it names a node.
 pub(super) fn disk_fate(value: &toml::Value) -> Result<DiskFate, String> {
     let text = value.as_str().unwrap_or_default();
     let inner = |word: &str| text.strip_prefix(word)?.strip_suffix(')').map(str::trim);
@@ -223,7 +239,7 @@ pub(super) fn disk_fate(value: &toml::Value) -> Result<DiskFate, String> {
         "destroyed" => Some(DiskFate::Destroyed),
         _ => inner("old(").and_then(span::parse).map(DiskFate::Old),
     };
-    fate.or_else(|| inner("clone(")?.parse().ok().map(DiskFate::CloneOf)).ok_or_else(|| {
+    fate.ok_or_else(|| {
         format!(
             "{value} is not what a disk can hold: \"keep\", \"power_loss\", \"lose\", \
              \"destroyed\", \"old(2s)\" or \"clone(3)\""

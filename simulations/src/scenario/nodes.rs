@@ -138,6 +138,27 @@ impl NodeSet {
         key.refuse(format!("{message}. Nodes are {FORMS}"))
     }
 
+    /// The one node that a key names.
+    pub(super) fn one(&self, key: &Key<'_>) -> Checked<usize> {
+        match key.string() {
+            Some(name) => self.one_named(key, name),
+            None => self.check(key, &Vec::from_iter(key.exact())).map(|all| all[0]),
+        }
+    }
+
+    /// The one node with this name or number. A zone or a region will do if it has no other.
+    pub(super) fn one_named(&self, key: &Key<'_>, name: &str) -> Checked<usize> {
+        match self.named(key, name)?[..] {
+            [node] => Ok(node),
+            ref all => key.refuse(format!("one node belongs here, and {name:?} has {}", all.len())),
+        }
+    }
+
+    /// The name of a node, or else its number.
+    pub(super) fn name_of(&self, node: usize) -> String {
+        self.names.get(node).cloned().unwrap_or_else(|| node.to_string())
+    }
+
     /// The nodes that a key selects; `None` if the file lacks the key.
     pub(super) fn select(&self, key: &Key<'_>) -> Checked<Option<Vec<usize>>> {
         let Some(Ok(nodes)) = key.value().map(Nodes::of) else { return Ok(None) };
@@ -185,7 +206,10 @@ impl NodeSet {
         for (index, node) in nodes.iter().enumerate() {
             let last = self.least - 1;
             key.require(*node <= last, format!("there is no node {node}: nodes are 0 to {last}"))?;
-            key.require(!nodes[..index].contains(node), format!("node {node} is named twice"))?;
+            key.require(
+                !nodes[..index].contains(node),
+                format!("node {} is named twice", self.name_of(*node)),
+            )?;
         }
         Ok(nodes.to_vec())
     }

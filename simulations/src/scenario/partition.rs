@@ -146,7 +146,7 @@ fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
     side.only_if(shape == Shape::Bridge, "a side belongs to a bridge")?;
     let is_few = matches!(shape, Shape::Minority | Shape::CutOff | Shape::Isolate);
     oneway.only_if(is_few, "it goes with minority, cut_off or isolate; or set from and to")?;
-    let node = || node_set.check(&key, &Vec::from_iter(key.exact())).map(|all| all[0]);
+    let node = || node_set.one(&key);
     Ok(match shape {
         Shape::Split => split(&key, node_set)?,
         Shape::Groups => groups(&key, node_set)?,
@@ -160,7 +160,7 @@ fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
             Partition::Oneway { from: side("from")?, to: side("to")? }
         }
         Shape::Bridge if side.is_there() => {
-            Partition::Bridge { bridge: node()?, side: node_set.check(&side, &side.list())? }
+            Partition::Bridge { bridge: node()?, side: node_set.select(&side)?.unwrap_or_default() }
         }
         Shape::Bridge => with_bridge(table, node()?, node_set),
         Shape::Ring => Partition::Ring { reach: key.exact().unwrap_or(0) },
@@ -169,9 +169,11 @@ fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
             .must_be_share()
             .map(|()| node_set.block_links(table.of(shape.key()), RANDOM_LINKS, key.ids()))?,
         Shape::Links => {
-            let link = |link: Key<'_>| match link.list()[..] {
-                [a, b] if a == b => key.refuse(format!("node {a} has no link to itself")),
-                ref ends => node_set.check(&key, ends).map(|ends| (ends[0], ends[1])),
+            let link = |link: Key<'_>| {
+                let ends =
+                    link.items().map(|end| node_set.one(&end)).collect::<Checked<Vec<_>>>()?;
+                let message = format!("node {} has no link to itself", node_set.name_of(ends[0]));
+                key.require(ends[0] != ends[1], message).map(|()| (ends[0], ends[1]))
             };
             Partition::Links(key.items().map(link).collect::<Checked<_>>()?)
         }

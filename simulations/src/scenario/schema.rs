@@ -40,7 +40,7 @@ use toml::Value;
 
 use super::drawn::{Drawn, Jump, When};
 use super::error::{Checked, KeyError};
-use super::faults::disk_fate;
+use super::faults::{cloned_name, disk_fate};
 use super::key::{ALIASES, Key};
 use super::nodes::Nodes;
 
@@ -114,6 +114,7 @@ fn parse(name: &str, value: &Value) -> Option<Result<(), String>> {
         "Jump" => Drawn::<Jump>::of(value).map(drop),
         "Nodes" => Nodes::of(value).map(drop),
         "When" => When::of(value).map(drop),
+        "DiskFate" if cloned_name(value).is_some() => Ok(()),
         "DiskFate" => disk_fate(value).map(drop),
         // Its words are checked where they are read.
         "Partition" if value.is_str() => Ok(()),

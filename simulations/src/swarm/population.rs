@@ -90,7 +90,7 @@ impl Population {
         }
         self.runs += 1;
         self.events += stats.events;
-        self.simulated += outcome.violation.as_ref().map_or(plan.end, |violation| violation.at);
+        self.simulated += outcome.end(plan);
         self.never_agreed += u64::from(plan.heal_at.is_some() && stats.lookups_agreed.is_none());
         for (measure, (quantiles, sum)) in MEASURES.iter().zip(&mut self.readings) {
             quantiles.extend((measure.readings)(stats).into_iter().inspect(|it| *sum += it));

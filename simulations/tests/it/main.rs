@@ -1,6 +1,7 @@
 //! Tests of the simulator from outside. They are one program, which is compiled and linked once.
 
 mod brokers;
+mod expectations;
 mod gossip;
 mod operators;
 mod page;

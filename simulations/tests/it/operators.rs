@@ -43,11 +43,30 @@ fn partitions_take_names_and_only_isolate_warns_that_it_splits_a_zone() {
 }
 
 #[test]
+fn a_name_is_accepted_wherever_a_node_is_meant() {
+    let faults = |fault: &str| {
+        scenario(&format!("[[fault]]\nat = \"9s\"\n{fault}\n")).unwrap().plan(0).faults
+    };
+    for (named, numbered) in [
+        ("partition.links = [['n1', 'n3'], [1, 'n5']]", "partition.links = [[0, 2], [1, 4]]"),
+        ("partition.bridge = 'n2'", "partition.bridge = 1"),
+        ("partition = { bridge = 1, side = ['n1'] }", "partition = { bridge = 1, side = [0] }"),
+        ("partition = { bridge = 1, side = 'b' }", "partition = { bridge = 1, side = [3, 4] }"),
+        ("partition.star = 'n1'", "partition.star = 0"),
+        ("crash = { node = 0, disk = 'clone(n2)' }", "crash = { node = 0, disk = 'clone(1)' }"),
+    ] {
+        assert_eq!(faults(named), faults(numbered), "{named}");
+    }
+}
+
+#[test]
 fn mistakes_in_names_and_topics_are_explained() {
     let broker = |keys: &str| scenario(&format!("[broker]\n{keys}\n{ORDERS}"));
     for (refused, expected) in [
         (with_partition(r#"cut_off = "c""#), "zones are [a, b]"),
-        (with_partition(r#"split = ["a", "n1"]"#), "is named twice"),
+        (with_partition(r#"split = ["a", "n1"]"#), "node n1 is named twice"),
+        (with_partition("star = 'b'"), "one node belongs here"),
+        (with_partition("links = [['n2', 1]]"), "node n2 has no link to itself"),
         (with_partition(r#"cut_off = "all""#), "none is cut off"),
         (broker("publish = 5"), "give each topic a rate"),
         (broker("zones = 2"), "cluster.zones has the zones"),

@@ -2,13 +2,18 @@
 
 mod checks;
 mod conditions;
+mod convergence;
 mod events;
+mod findings;
 mod limits;
 mod links;
 mod lookups;
 mod measurements;
 mod paths;
+mod phantoms;
+mod staleness;
 mod table;
+mod touches;
 mod traffic;
 
 use std::collections::BTreeSet;
@@ -27,12 +32,17 @@ use crate::outcome::{Departure, Stats, Violation};
 use crate::plan::{Fault, Partition, Plan};
 use crate::world::{Cause, End, NodeView, index_of, topic_name};
 
+use crate::network::Components;
 use conditions::Conditions;
+use findings::Findings;
+pub(crate) use findings::{Finding, Subject};
 use limits::TimeLimits;
 use lookups::Answered;
 use measurements::Measurements;
 use paths::Paths;
-use table::{NOBODY, Standing, Step, Table};
+use phantoms::Phantoms;
+use staleness::Staleness;
+use table::{NOBODY, Standing, Table};
 use traffic::Traffic;
 
 /// Rules that are off in all runs of this plan, because its links lose too much even without a
@@ -57,6 +67,12 @@ pub(crate) struct Views {
     paths: Paths,
     table: Table,
     measurements: Measurements,
+    staleness: Staleness,
+    phantoms: Phantoms,
+    components: Components,
+    pub(crate) findings: Findings,
+    /// Whether the planned nodes have yet to meet, and no fault has begun.
+    is_forming: bool,
     pub(super) traffic: Traffic,
     /// What the oracle has seen of each node, beyond its cells in `table`.
     nodes: Vec<SeenNode>,
@@ -103,6 +119,11 @@ impl Views {
             paths: Paths::new(plan),
             table: Table::new(plan.nodes),
             measurements: Measurements::default(),
+            staleness: Staleness::default(),
+            phantoms: Phantoms::default(),
+            components: Components::new(plan.nodes, |_| true, |_, _| true),
+            findings: Findings::default(),
+            is_forming: true,
             traffic: Traffic::new(plan),
             nodes: (0..plan.nodes).map(|_| SeenNode::default()).collect(),
             healed_at: None,
@@ -134,8 +155,7 @@ impl Views {
             self.measurements.joins(node, now);
         }
         self.table.started(node, me.node, me.epoch, counts, now);
-        self.incarnations_changed_at = now;
-        self.note_agreement(now);
+        self.incarnations_changed(now);
     }
 
     pub(super) fn ended(&mut self, node: usize, now: Moment, how: End) {
@@ -146,8 +166,7 @@ impl Views {
         if was_member && how == End::Crashed && self.conditions.is_clear() {
             self.departs(owner, Departure::Crash, now);
         }
-        self.incarnations_changed_at = now;
-        self.note_agreement(now);
+        self.incarnations_changed(now);
     }
 
     pub(super) fn handled(
@@ -163,13 +182,7 @@ impl Views {
         }
         let own = cluster.catalogue().own();
         if self.table.has_written(node, own) {
-            let is_measured = self.conditions.is_undisturbed() && self.table.is_agreed();
-            self.table.wrote(node, own, now);
-            if is_measured {
-                let owner = self.table.viewers[node].owner;
-                self.measurements.wrote(owner, own.ver, &self.table, now);
-            }
-            self.note_agreement(now);
+            self.wrote(node, cluster, touched, now);
         }
         if !touched.is_empty() {
             self.nodes[node].answered.clear();
@@ -191,7 +204,7 @@ impl Views {
             }
             let owner = self.table.owner(touched.owner, now);
             if let Some(step) = self.table.holds(node, owner, replica, now) {
-                self.step(node, &step, now)?;
+                self.step(node, &step, &touched.touches, now)?;
             }
             self.note_retention(node, owner, replica.is_some(), active.is_some(), now);
         }
@@ -220,8 +233,7 @@ impl Views {
         {
             self.departs(owner, Departure::Leave, now);
         }
-        self.incarnations_changed_at = now;
-        self.note_agreement(now);
+        self.incarnations_changed(now);
     }
 
     /// V2: a node hides one of its producers only if an operator asked for it.
@@ -250,32 +262,10 @@ impl Views {
         }
     }
 
-    /// Updates the measurements after a cell changed.
-    fn step(&mut self, node: usize, step: &Step, now: Moment) -> Result<(), Violation> {
-        let took = self.measurements.step(node, step, &self.table, now);
-        self.note_agreement(now);
-        took.map_or(Ok(()), |took| Err(self.slow_leave(node, step.owner, took)))
-    }
-
     fn slow_leave(&self, node: usize, owner: usize, took: Duration) -> Violation {
         let who = self.table.owners[owner].node;
         let what = format!("peer={who} since={took:.2?}");
         violation("V7", "slow-goodbye", node, what)
-    }
-
-    /// Notes since when all nodes agree.
-    fn note_agreement(&mut self, now: Moment) {
-        if !self.table.is_agreed() {
-            self.members_agreed = None;
-            self.lookups_agreed = None;
-            return;
-        }
-        if self.healed_at.is_some() {
-            self.members_agreed.get_or_insert(now);
-            if self.lookups_agreed.is_none() && self.table.is_current() {
-                self.lookups_agreed = Some(now);
-            }
-        }
     }
 
     pub(super) fn sent(
@@ -315,6 +305,7 @@ impl Views {
     }
 
     pub(super) fn fault(&mut self, index: usize, begins: bool, now: Moment) {
+        self.is_forming = false;
         let was_undisturbed = self.conditions.is_undisturbed();
         if let Some(timed) = self.plan.faults.get(index)
             && self.conditions.is_active(index) != begins
@@ -326,6 +317,7 @@ impl Views {
             return;
         }
         self.measurements.disturbed();
+        self.staleness.disturbed();
         if !begins || !self.conditions.is_alone(index) {
             return;
         }
@@ -357,6 +349,7 @@ impl Views {
         self.conditions.healed(self.plan.core.is_some(), now);
         if let Some(core) = self.plan.core.clone() {
             self.measurements.disturbed();
+            self.staleness.disturbed();
             self.table.restrict(&core, now);
         }
         self.note_agreement(now);
@@ -417,15 +410,16 @@ impl Views {
 
     /// Writes the measurements so far into `stats`, however the run ended.
     pub(crate) fn measured(&mut self, now: Moment, stats: &mut Stats) {
+        self.end_measurements(now);
         let after = |at: Option<Moment>| Some(at?.since(self.healed_at?));
         stats.members_agreed = after(self.members_agreed);
         stats.lookups_agreed = after(self.lookups_agreed);
-        stats.staleness_ms = std::mem::take(&mut self.measurements.staleness_ms);
         stats.joined_ms = std::mem::take(&mut self.measurements.joined_ms);
         stats.gone_ms = std::mem::take(&mut self.measurements.gone_ms);
         stats.renewals = self.traffic.renewals;
         stats.false_downs = self.false_downs;
         stats.idle_bytes = self.idle(stats, now).map_or(0.0, |(average, _)| average);
+        stats.evidence.idle_seconds = self.idle_seconds(stats, now);
         let watched = self.watched.iter().map(|rule| (*rule).to_owned());
         stats.watched = watched.collect();
     }

@@ -50,6 +50,7 @@ impl World<'_> {
         self.link(kind, index, payload);
         self.record_arrival(index, &arrival);
         let settled = self.take_outputs(index, cause);
+        self.keep_findings(Some(&arrival));
         self.note_progress(outside);
         settled
     }

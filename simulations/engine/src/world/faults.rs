@@ -60,6 +60,7 @@ impl World<'_> {
             Fault::Pause { node } => {
                 self.nodes[node].pauses += 1;
                 self.record_process(node, ProcessChange::Paused);
+                self.regroup();
             }
             Fault::Firewall { .. } => {}
             Fault::NewAddress { node } => {
@@ -112,6 +113,7 @@ impl World<'_> {
             Fault::Pause { node } => {
                 self.nodes[node].pauses = self.nodes[node].pauses.saturating_sub(1);
                 self.record_process(node, ProcessChange::Resumed);
+                self.regroup();
                 self.go_on(node)?;
                 return self.arm(node);
             }
@@ -157,6 +159,7 @@ impl World<'_> {
         self.update_network();
         let now = self.moment();
         self.oracle.views.healed(now);
+        self.regroup();
         self.record(None, What::Heal);
         for node in concerned {
             let Node { starts, has_left, .. } = self.nodes[node];
@@ -226,6 +229,7 @@ impl World<'_> {
 
     fn update_network(&mut self) {
         self.network.update(&self.plan, in_force(&self.plan, &self.active));
+        self.regroup();
     }
 
     /// Sets the state of each node that results from all active faults.
@@ -258,6 +262,7 @@ impl World<'_> {
                 self.arm(index)?;
             }
         }
+        self.regroup();
         Ok(())
     }
 

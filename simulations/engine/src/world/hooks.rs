@@ -4,6 +4,8 @@ use grapevine_gossip::cluster::Cluster;
 use grapevine_gossip::node_state::Key;
 use grapevine_gossip::{Producer, ProducerId};
 
+use crate::trace::Nsqd;
+
 /// Why a node's core was called.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Cause {
@@ -77,6 +79,12 @@ pub(crate) fn producer(index: usize, foreign: usize) -> Producer {
         version: "1.3.0".to_owned(),
         ..Producer::default()
     }
+}
+
+/// The nsqd whose record [`producer`] has made.
+pub(super) fn nsqd_of(producer: &Producer) -> Option<Nsqd> {
+    let node = producer.hostname.strip_prefix("node-")?.parse().ok()?;
+    Some(Nsqd { node, foreign: usize::from(producer.tcp_port.checked_sub(4150)? / 10) })
 }
 
 /// Name of topic number `topic` of the workload.

@@ -95,6 +95,7 @@ impl World<'_> {
             self.oracle.started(index, cluster, super::Moment(now));
             cluster.restore_names(time, StoredNames::parse(&node.disk.files().names));
         }
+        self.regroup();
         self.link(kind::BOOTED, index, id.0 ^ epoch);
         self.record_process(index, ProcessChange::Up);
         self.record(Some(index), What::Persist { epoch });
@@ -172,6 +173,7 @@ impl World<'_> {
         self.end_broker(index);
         self.end_streams(index, is_powered_off, how);
         self.oracle.ended(index, now, how);
+        self.regroup();
         let to = match how {
             End::Crashed => ProcessChange::Crashed,
             End::Left => ProcessChange::Left,

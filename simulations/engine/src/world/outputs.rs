@@ -163,18 +163,21 @@ impl World<'_> {
         if second != self.second {
             self.fill_seconds();
         }
-        self.second_bytes += bytes;
+        self.second_bytes[from] += bytes;
     }
 
-    /// Stores the average of every second that is over.
+    /// Stores the average and the busiest node of every second that is over.
     pub(super) fn fill_seconds(&mut self) {
         let now = self.now / 1_000_000_000;
         let nodes = self.nodes.len().max(1) as u64;
         while self.second < now {
-            let average = u32::try_from(self.second_bytes / nodes).unwrap_or(u32::MAX);
+            let busiest = (0..self.nodes.len()).max_by_key(|node| self.second_bytes[*node]);
+            self.stats.evidence.busiest_nodes.extend(busiest);
+            let bytes: u64 = self.second_bytes.iter().sum();
+            let average = u32::try_from(bytes / nodes).unwrap_or(u32::MAX);
             self.stats.bytes_by_second.push(average);
             self.second += 1;
-            self.second_bytes = 0;
+            self.second_bytes.fill(0);
         }
     }
 

@@ -1,9 +1,9 @@
 //! Samples the state of all nodes each quarter of a second, while a recorder is attached.
 
-use grapevine_gossip::node_state::{Key, NodeState};
 use rustc_hash::FxHashMap;
 
 use super::World;
+use super::lookups::topics;
 use crate::trace::{NodeSample, Sample};
 
 impl World<'_> {
@@ -52,10 +52,4 @@ impl World<'_> {
             recorder.sample(&Sample { t: self.now, nodes, bytes, agreement });
         }
     }
-}
-
-/// Registrations of topics, each one pair of topic and producer.
-fn topics(node_state: &NodeState) -> impl Iterator<Item = &Key> {
-    let keys = node_state.live().map(|(key, _)| key);
-    keys.filter(|key| !key.topic.is_empty() && key.channel.is_empty())
 }

@@ -15,10 +15,11 @@ function draw() {
   svg.setAttribute('viewBox', `0 0 ${L.width} ${L.height}`);
   svg.setAttribute('width', L.width); svg.setAttribute('height', L.height);
   const [behind, labels] = drawFaults();
-  const broken = D.broken && seen(D.broken.t, D.broken.t) ? `<g class="broken"><path d="M${num(x(D.broken.t))} ${L.faultTop}V${L.axisBottom - 8}"/><text x="${num(x(D.broken.t) - 6)}" y="${L.laneTop + L.laneHeight + 12}" text-anchor="end">${esc(D.broken.rule)} breaks here</text>` +
+  const isEarly = D.broken && x(D.broken.t) < L.width / 2;
+  const broken = D.broken && seen(D.broken.t, D.broken.t) ? `<g class="broken"><path d="M${num(x(D.broken.t))} ${L.faultTop}V${L.axisBottom - 8}"/><text x="${num(x(D.broken.t) + (isEarly ? 6 : -6))}" y="${L.laneTop + L.laneHeight + 12}" text-anchor="${isEarly ? 'start' : 'end'}">${esc(D.broken.rule)} breaks here</text>` +
     (D.grouped || !L.lanes.length || D.broken.node === null ? '' : `<circle cx="${num(x(D.broken.t))}" cy="${laneY(rowOf[D.broken.node])}" r="${L.bar * 0.8}"/>`) + '</g>' : '';
-  svg.innerHTML = DEFS + `<g>${(D.faults.length ? `<text class="heading" x="${L.left}" y="12">Injected faults</text>` : '')}</g>` + drawAxes() + behind + `<g>${drawMessages()}</g>` + drawLanes() + labels + drawQueues() + drawHeatFrame() + drawCurves() + broken + '<g id="needle"></g>';
-  paintHeat(canvas);
+  svg.innerHTML = DEFS + `<g>${(D.faults.length ? `<text class="heading" x="${L.left}" y="12">Injected faults</text>` : '')}</g>` + drawAxes() + behind + `<g>${drawMessages()}</g>` + drawLanes() + labels + drawQueues() + (D.gossip ? drawHeatFrame() : '') + drawCurves() + broken + '<g id="needle"></g>';
+  if (D.gossip) paintHeat(canvas);
   drawNeedle();
   $('whole').disabled = view.a <= 0 && view.b >= D.end;
   $('near').disabled = view.b - view.a <= 2001;
@@ -53,7 +54,7 @@ let nowFrame = 0;
 function moveTo(t) {
   cursor = clamp(t, 0, D.end);
   drawNeedle();
-  if (!nowFrame) nowFrame = requestAnimationFrame(() => { nowFrame = 0; drawNow(); markChapter(); });
+  if (!nowFrame) nowFrame = requestAnimationFrame(() => { nowFrame = 0; drawNow(); drawLookups(); markChapter(); });
 }
 function show(a, b) {
   const least = Math.min(5, D.end), size = clamp(b - a, least, D.end);
@@ -215,11 +216,11 @@ window.addEventListener('beforeprint', draw);
 window.addEventListener('afterprint', later);
 new ResizeObserver(() => { if (plots.clientWidth !== width) later(); }).observe(plots);
 
-// Begin at the most telling moment: after the first thing that was noticed, or within a fault.
-const told = D.broken && D.broken.node !== null && D.chapters.find(chapter => chapter.c === 'broken') || D.chapters.find(chapter => chapter.c === 'notice');
+// Begin at the most telling moment: at the failure, after the first thing that was noticed, or within a fault.
+const told = D.broken ? { t: D.broken.t, c: 'broken' } : D.chapters.find(chapter => chapter.c === 'notice');
 const longest = D.faults.reduce((one, other) => !one || other.b - other.a > one.b - one.a ? other : one, null);
 const close = $('close');
-if (close && D.broken) close.addEventListener('click', () => { stop(); moveTo(D.broken.t); show(D.broken.t - 1500, D.broken.t + 100); plots.scrollIntoView({ block: 'center' }); });
+if (close && D.broken) close.addEventListener('click', () => { stop(); moveTo(D.broken.t); show(D.broken.t - 1500, D.broken.until + 100); plots.scrollIntoView({ block: 'center' }); });
 
 draw();
 moveTo(told ? told.t + (told.c === 'broken' ? 0 : Math.min(1500, D.end / 40)) : longest ? (longest.a + longest.b) / 2 : D.end / 2);

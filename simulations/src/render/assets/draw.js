@@ -39,8 +39,9 @@ function layout(width) {
   if (D.queues) y += 56;
   L.heatTop = y;
     L.rowPx = n <= 12 ? 16 : n <= 24 ? 11 : n <= 60 ? 6 : n <= 110 ? 2.4 : 264 / n;
-  L.heatHeight = Math.round(n * L.rowPx); y += L.heatHeight + 40;
-  L.curves = ['agreement', 'members', 'bytes'].map(key => { const top = y; y += (narrow ? 58 : 64) + 34; return { key, top, height: narrow ? 58 : 64 }; });
+  L.heatHeight = D.gossip ? Math.round(n * L.rowPx) : 0;
+  if (D.gossip) y += L.heatHeight + 40;
+  L.curves = (D.gossip ? ['agreement', 'members', 'bytes'] : []).map(key => { const top = y; y += (narrow ? 58 : 64) + 34; return { key, top, height: narrow ? 58 : 64 }; });
   L.axisBottom = y - 28; L.height = y - 4;
   return L;
 }

@@ -347,6 +347,13 @@ impl Views {
 
     /// Average bytes per node and second in idle seconds, and the number of such seconds so far.
     pub(super) fn idle(&self, stats: &Stats, now: Moment) -> Option<(f64, usize)> {
+        let idle = self.idle_seconds(stats, now);
+        let bytes: f64 = idle.iter().map(|at| f64::from(stats.bytes_by_second[*at])).sum();
+        (!idle.is_empty()).then(|| (bytes / idle.len() as f64, idle.len()))
+    }
+
+    /// The seconds of the run in which nothing changed.
+    pub(super) fn idle_seconds(&self, stats: &Stats, now: Moment) -> Vec<usize> {
         let plan = &self.plan;
         let second = |at: Moment| (at.as_nanos() / 1_000_000_000) as usize;
         let first = plan.faults.first().map_or(plan.end, |fault| fault.at);
@@ -356,14 +363,12 @@ impl Views {
         // Idle time begins again after the last start or end of a process.
         let agreed = self.lookups_agreed.filter(|_| plan.core.is_none());
         let from = agreed.map(|at| second(at.max(self.incarnations_changed_at)) + IDLE_AFTER_S);
-        let by_second = stats.bytes_by_second.iter().enumerate();
-        let idle = by_second.filter(|&(at, _)| {
+        let idle = (0..stats.bytes_by_second.len()).filter(|&at| {
             let is_release = |from| at < from + RELEASING_S && self.releases.contains(&at);
             (SETTLING_S..before).contains(&at)
                 || from.is_some_and(|from| (from..until).contains(&at) && !is_release(from))
         });
-        let idle: Vec<f64> = idle.map(|(_, &bytes)| f64::from(bytes)).collect();
-        (!idle.is_empty()).then(|| (idle.iter().sum::<f64>() / idle.len() as f64, idle.len()))
+        idle.collect()
     }
 
     /// B3: nodes send little while nothing happens.

@@ -6,7 +6,7 @@ use grapevine_gossip::identity::Identity;
 use grapevine_protocol::Moment;
 
 use super::table::{NOBODY, Standing};
-use super::{Views, lookups};
+use super::{Finding, Subject, Views, lookups};
 use crate::oracle::violation;
 use crate::outcome::Violation;
 use crate::world::{index_of, nanos};
@@ -44,7 +44,7 @@ impl Views {
             return Err(violation("S6", "listed-after-leaving", node, what));
         }
         let step = self.table.lists(node, id.node, Some(id.epoch), now);
-        step.map_or(Ok(()), |step| self.step(node, &step, now))
+        step.map_or(Ok(()), |step| self.step(node, &step, &[], now))
     }
 
     fn member_left(&mut self, node: usize, id: NodeId, cluster: Option<&Cluster>, now: Moment) {
@@ -68,6 +68,9 @@ impl Views {
     ) -> Result<(), Violation> {
         if self.is_blamed(node, id, now) {
             self.false_downs += 1;
+            let owner = self.table.owner(id.node, now);
+            let owner = &self.table.owners[owner];
+            self.findings.add(Finding::new(Subject::FalseDown, node, owner, now, now));
             // Allowed false deaths are only counted. The sum is checked at the end.
             if self.plan.expect.false_down.unwrap_or(0) == 0 {
                 let what = format!("peer={} renew={}", self.name(id.node), id.renew);
@@ -75,7 +78,7 @@ impl Views {
             }
         }
         if let Some(step) = self.table.lists(node, id.node, None, now) {
-            self.step(node, &step, now)?;
+            self.step(node, &step, &[], now)?;
         }
         cluster.map_or(Ok(()), |cluster| lookups::check_one_of(node, id.node, cluster))
     }

@@ -70,12 +70,14 @@ impl TimeLimits {
         let reconnect = 2 * timings.reconnect_period + 2 * timings.digest_period;
         let agreement = detection + reconnect + BASE;
         let content = 6 * timings.digest_period * rounds(plan.nodes) + BASE;
+        let ghost = (detection + BASE).mul_f64(factor);
         let leave_in_loss = leave(plan.nodes) + 3 * timings.broadcast_period;
         Self {
             agreement: agreement.mul_f64(factor),
             member: (agreement + BASE).mul_f64(factor),
             join: (Duration::from_secs(8) + reconnect).mul_f64(factor),
-            ghost: plan.expect.phantom_max.unwrap_or((detection + BASE).mul_f64(factor)),
+            // A scenario may allow more time. If it allows less, the rule E9 checks that.
+            ghost: ghost.max(plan.expect.phantom_max.unwrap_or_default()),
             content: content.mul_f64(factor),
             leave: leave(plan.nodes),
             leave_in_loss: leave_in_loss.mul_f64(factor),

@@ -1,4 +1,4 @@
-//! Measures how long changes take to reach all nodes, and how long dead nodes stay listed.
+//! Measures how long the cluster needs for a join or a departure while nothing else is wrong.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,16 +7,6 @@ use grapevine_protocol::Moment;
 
 use super::table::{Step, Table};
 use crate::outcome::Departure;
-
-/// A write that some nodes do not have yet.
-#[derive(Debug)]
-struct Change {
-    owner: usize,
-    ver: u64,
-    at: Moment,
-    /// Nodes that do not have it yet.
-    waiting: usize,
-}
 
 /// An owner that departed and is still listed by some nodes.
 #[derive(Debug)]
@@ -34,14 +24,12 @@ struct Departing {
 /// Times that were measured, and measurements under way.
 #[derive(Debug, Default)]
 pub(super) struct Measurements {
-    changes: Vec<Change>,
     /// Nodes that started and do not know everything yet, with the time of their start.
     joining: BTreeMap<usize, Moment>,
     /// By owner.
     departing: BTreeMap<usize, Departing>,
     /// The side of each node in a partition.
     pub(super) sides: Vec<usize>,
-    pub(super) staleness_ms: Vec<f32>,
     pub(super) joined_ms: Vec<f32>,
     pub(super) gone_ms: Vec<(Departure, f32)>,
 }
@@ -52,29 +40,15 @@ impl Measurements {
         self.joining.insert(node, now);
     }
 
-    /// Starts to measure how a write spreads. Called if no fault was active and all nodes agreed.
-    pub(super) fn wrote(&mut self, owner: usize, ver: u64, table: &Table, now: Moment) {
-        let waiting = table.members.saturating_sub(1);
-        if waiting > 0 {
-            self.changes.push(Change { owner, ver, at: now, waiting });
-        }
-    }
-
     /// Drops all measurements under way, because a fault disturbs them.
     pub(super) fn disturbed(&mut self) {
-        self.incarnations_changed();
-        self.departing.clear();
-    }
-
-    /// Drops measurements of writes and joins, because a process starts or ends.
-    fn incarnations_changed(&mut self) {
-        self.changes.clear();
         self.joining.clear();
+        self.departing.clear();
     }
 
     /// Notes that a process starts, and drops the measurement of its owner's departure.
     pub(super) fn viewer_starts(&mut self, owner: usize) {
-        self.incarnations_changed();
+        self.joining.clear();
         self.departing.remove(&owner);
     }
 
@@ -112,7 +86,7 @@ impl Measurements {
 
     /// Removes node `at`, which ended, from the measurements of departures.
     pub(super) fn viewer_ends(&mut self, at: usize, table: &Table, now: Moment) {
-        self.incarnations_changed();
+        self.joining.clear();
         for owner in Vec::from_iter(self.departing.keys().copied()) {
             if table.is_judged(at) && table.is_listed(at, owner) {
                 self.unlisted(at, owner, table, now);
@@ -129,7 +103,7 @@ impl Measurements {
         table: &Table,
         now: Moment,
     ) -> Option<Duration> {
-        let is_measuring = [self.changes.len(), self.joining.len(), self.departing.len()] != [0; 3];
+        let is_measuring = !self.joining.is_empty() || !self.departing.is_empty();
         if !is_measuring || !table.is_judged(at) {
             return None;
         }
@@ -137,20 +111,6 @@ impl Measurements {
             && let Some(since) = self.joining.remove(&at)
         {
             self.joined_ms.push(now.since(since).as_secs_f32() * 1e3);
-        }
-        let before = step.before.ver;
-        let after = step.after.ver;
-        if after > before && step.after.shown != 0 {
-            let staleness = &mut self.staleness_ms;
-            self.changes.retain_mut(|change| {
-                if change.owner == step.owner && before < change.ver && change.ver <= after {
-                    change.waiting -= 1;
-                    if change.waiting == 0 {
-                        staleness.push(now.since(change.at).as_secs_f32() * 1e3);
-                    }
-                }
-                change.waiting > 0
-            });
         }
         match (step.before.epoch, step.after.epoch) {
             (None, None) => None,

@@ -135,6 +135,10 @@ impl Table {
 
     /// The share of pairs in which one node shows what the other wrote.
     pub(super) fn agreement(&self) -> f64 {
+        // A lone survivor is in no pair, and is right once it lists no other node.
+        if self.members == 1 {
+            return if self.is_agreed() { 1.0 } else { 0.0 };
+        }
         let current: i32 = self.judged().map(|it| it.current).sum();
         let pairs = self.members * self.members.saturating_sub(1);
         f64::from(current) / pairs.max(1) as f64

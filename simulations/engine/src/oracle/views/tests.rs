@@ -217,13 +217,14 @@ fn a_change_is_stale_until_the_last_node_has_it() {
     register(&mut stage.clusters[1], 1, "t001");
     stage.views.handled(1, &stage.clusters[1], &[], at(20.0), Cause::Local).unwrap();
     for (viewer, now) in [(0, 20.1), (2, 20.3)] {
-        assert!(stage.views.measurements.staleness_ms.is_empty());
+        assert!(stage.views.findings.is_empty());
         let remote = replica(stage.clusters[1].catalogue().own().clone());
         let owner = stage.views.table.owner(id(1), at(now));
         let step = stage.views.table.holds(viewer, owner, Some(&remote), at(now)).unwrap();
-        stage.views.step(viewer, &step, at(now)).unwrap();
+        stage.views.step(viewer, &step, &[], at(now)).unwrap();
     }
-    let [staleness] = stage.views.measurements.staleness_ms[..] else { panic!("one change") };
+    let [change] = &stage.views.findings.take()[..] else { panic!("one change") };
+    let staleness = change.view.ms();
     assert!((299.0..301.0).contains(&staleness), "{staleness}");
     assert!(stage.views.table.is_current());
 }
