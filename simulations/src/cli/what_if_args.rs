@@ -15,14 +15,12 @@ pub type ReadCluster = fn(&ClusterArgs, &ArgMatches) -> Result<Cluster, String>;
 
 /// Flags of `simulate what-if`.
 #[derive(Clone, Debug, Args)]
-#[command(
-    after_help = "Outages: lose-node-NAME, lose-zone-NAME, cut-zone-NAME, crash-NAME, power-cut \
-    and rolling-restart.\nA kind without a name, such as lose-node, means all of that kind, \
-    and `all` means all.\n\n\
+#[command(after_help = "Outages: lose-node-NAME, lose-zone-NAME, cut-node-NAME, cut-zone-NAME, \
+    crash-NAME, power-cut\nand rolling-restart.\nA kind without a name, such as lose-node, \
+    means all of that kind, and `all` means all.\n\n\
     Exit codes: 0 no outage of --survive loses an acknowledged message, 1 one does, \
     2 invalid command\nline or file, or the cluster cannot be read, 4 a run has ended early \
-    because a rule was broken."
-)]
+    because a rule was broken.")]
 pub struct WhatIfArgs {
     /// Where the cluster is read from.
     #[command(flatten)]
@@ -48,7 +46,7 @@ pub struct WhatIfArgs {
     /// Exit with 1 if one of these outages loses an acknowledged message
     #[arg(long, value_name = "OUTAGE,..", value_delimiter = ',')]
     pub survive: Vec<String>,
-    /// How long a zone is cut off
+    /// How long a node or a zone is cut off
     #[arg(long, value_name = "TIME", value_parser = cut_for, default_value = "3m")]
     pub cut_for: Duration,
     /// Write the scenario of each outage into this directory, for `simulate run`

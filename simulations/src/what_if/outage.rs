@@ -34,6 +34,7 @@ const NAMES_SHOWN_MAX: usize = 30;
 pub(crate) enum Kind {
     LoseNode,
     LoseZone,
+    CutNode,
     CutZone,
     PowerCut,
     RollingRestart,
@@ -41,9 +42,10 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 7] = [
         Self::LoseNode,
         Self::LoseZone,
+        Self::CutNode,
         Self::CutZone,
         Self::PowerCut,
         Self::RollingRestart,
@@ -54,6 +56,7 @@ impl Kind {
         match self {
             Self::LoseNode => "lose-node",
             Self::LoseZone => "lose-zone",
+            Self::CutNode => "cut-node",
             Self::CutZone => "cut-zone",
             Self::PowerCut => "power-cut",
             Self::RollingRestart => "rolling-restart",
@@ -71,7 +74,7 @@ pub(crate) struct Outage {
     /// The name of its node or its zone; empty if it hits all.
     target: String,
     nodes: Vec<usize>,
-    /// How long a zone is cut off.
+    /// How long a node or a zone is cut off.
     cut_for: Duration,
 }
 
@@ -100,6 +103,11 @@ impl Outage {
         }
         for (zone, nodes) in cluster.zones() {
             add(Kind::LoseZone, zone, &nodes);
+        }
+        if cluster.nodes.len() > 1 {
+            for (index, node) in cluster.nodes.iter().enumerate() {
+                add(Kind::CutNode, &node.name, &[index]);
+            }
         }
         for (zone, nodes) in cluster.zones().into_iter().filter(|(_, nodes)| *nodes != everyone) {
             add(Kind::CutZone, zone, &nodes);
@@ -140,6 +148,7 @@ impl Outage {
         match self.kind {
             Kind::LoseNode => format!("Node {target} is lost for good, with its disk"),
             Kind::LoseZone => format!("Zone {target} is lost for good, with its disks"),
+            Kind::CutNode => format!("Node {target} is cut off for {}", text::time(self.cut_for)),
             Kind::CutZone => format!("Zone {target} is cut off for {}", text::time(self.cut_for)),
             Kind::PowerCut => format!("All nodes lose power for {}", text::time(POWER_RETURNS)),
             Kind::RollingRestart => "All nodes restart in turn".to_owned(),
@@ -154,7 +163,7 @@ impl Outage {
         match self.kind {
             Kind::LoseNode => format!("with {}", self.target),
             Kind::LoseZone => format!("with zone {}", self.target),
-            Kind::CutZone | Kind::PowerCut | Kind::RollingRestart | Kind::Crash => {
+            Kind::CutNode | Kind::CutZone | Kind::PowerCut | Kind::RollingRestart | Kind::Crash => {
                 self.circumstance()
             }
         }
@@ -166,6 +175,7 @@ impl Outage {
         match self.kind {
             Kind::LoseNode => format!("when {target} is lost"),
             Kind::LoseZone => format!("when zone {target} is lost"),
+            Kind::CutNode => format!("when {target} is cut off"),
             Kind::CutZone => format!("when zone {target} is cut off"),
             Kind::PowerCut => "in a power cut".to_owned(),
             Kind::RollingRestart => "in a rolling restart".to_owned(),
@@ -184,7 +194,7 @@ impl Outage {
                 ),
                 cluster.settings.takeover_after.min(FAILOVER_MAX),
             ),
-            Kind::CutZone => {
+            Kind::CutNode | Kind::CutZone => {
                 let lasts = span::format(self.cut_for);
                 (format!("for = \"{lasts}\"\npartition = {{ cut_off = {nodes} }}"), self.cut_for)
             }
@@ -219,6 +229,9 @@ impl<'a> Selection<'a> {
     pub(crate) fn new(flag: &str, words: &'a [String], all: &[Outage]) -> Result<Self, String> {
         let selects = |word: &&String| all.iter().any(|outage| Self::names(word, outage));
         let Some(word) = words.iter().find(|word| !selects(word)) else { return Ok(Self(words)) };
+        if word == Kind::CutNode.name() {
+            return Err(format!("{flag} {word}: that needs two nodes"));
+        }
         if Kind::ALL.iter().any(|kind| kind.name() == word) {
             let zones = if word == Kind::CutZone.name() { "two zones" } else { "a zone" };
             return Err(format!(

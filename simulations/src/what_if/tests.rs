@@ -289,3 +289,36 @@ fn advice_on_duplicates_names_a_setting_that_a_run_has_found_to_help() {
     let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
     assert!(advice.iter().any(|it| it.contains("delivers none twice")), "{advice:?}");
 }
+
+/// Two nodes without zones, which both must have each message.
+fn pair() -> Cluster {
+    let mut cluster = cluster(2, Durability::Kernel);
+    cluster.nodes.truncate(2);
+    for node in &mut cluster.nodes {
+        node.zone.clear();
+        node.min_replicas = 2;
+    }
+    cluster.topics = vec![Topic { rate: 4.0, ..topic("orders", 2, 2) }];
+    cluster
+}
+
+#[test]
+fn a_node_is_cut_off_also_in_a_cluster_without_zones() {
+    let cut = figures(&pair(), "cut-node-n2");
+    assert_eq!((cut.lost, cut.never_acknowledged), (0, 0));
+    assert!(cut.publisher_wait_s > 25.0, "{cut:?}");
+}
+
+#[test]
+fn the_page_says_that_publishers_never_recover_and_leaves_gossip_out() {
+    let rehearsal = rehearsal(&pair(), "lose-node-n2");
+    let mut recording = crate::render::Recording::new(&rehearsal.plan);
+    let played = rehearsal.play(Some(&mut recording));
+    let page = crate::render::html(&recording, &rehearsal.plan, &played.outcome);
+    for part in ["<dd>for good</dd>", "for good</td>", "Publishers are refused for good"] {
+        assert!(page.contains(part), "{part}");
+    }
+    for part in ["All rules held", "<h2>Gossip traffic", "How failure detection works"] {
+        assert!(!page.contains(part), "{part}");
+    }
+}
