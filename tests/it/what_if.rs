@@ -20,8 +20,8 @@ fn simulate(dir: &Path, words: &str) -> Outcome {
 #[track_caller]
 fn loss_of(lost: &Nsqd, asked: &Nsqd) -> Value {
     let outage = format!("lose-node-{}", lost.http().replace(':', "-"));
-    let (_, said) =
-        tool(asked, &format!("simulate what-if --json --survive {outage} --outage {outage}"));
+    let outages = format!("--survive {outage} --outage {outage}");
+    let (_, said) = tool(asked, &format!("simulate what-if --json --topic orders=10 {outages}"));
     serde_json::from_str(&said).unwrap_or_else(|error| panic!("{error}: {said}"))
 }
 
@@ -47,6 +47,17 @@ fn a_backlog_is_lost_with_its_node_until_it_has_replicas() {
     assert_eq!(new["outages"][0]["results"]["lost"], 0, "{new}");
     assert_eq!(new["verdict"], "pass");
     full.wait_for_stat("orders", "billing", "depth", 5_000);
+}
+
+#[test]
+fn a_topic_between_two_bursts_gets_its_average_rate() {
+    if is_reference() {
+        return;
+    }
+    let node = Nsqd::start(&[]);
+    node.create_channel("orders", "billing");
+    node.post_ok("/mpub?topic=orders", "x\n".repeat(100).as_bytes());
+    assert_says(&node, "simulate what-if --outage crash", 0, "Traffic has paused for orders");
 }
 
 #[test]

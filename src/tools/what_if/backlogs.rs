@@ -34,6 +34,11 @@ impl Reading {
         stats.into_iter().zip(replicas).map(reading).collect()
     }
 
+    /// When the node started, in Unix seconds.
+    pub(super) const fn start_time(&self) -> i64 {
+        self.stats.start_time
+    }
+
     /// The topics that outlive a restart.
     pub(super) fn topics(&self) -> impl Iterator<Item = &TopicStats> {
         self.stats.topics.iter().flatten().filter(|topic| !is_ephemeral(&topic.topic_name))

@@ -62,6 +62,8 @@ struct FoundNode {
 struct FoundTopic {
     /// Messages per second; `None`: not known.
     rate: Option<f64>,
+    /// Messages per second since the nodes started.
+    average_rate: f64,
     body_bytes: Option<u64>,
     channels: Vec<String>,
     /// Unfinished messages, by the index of their node.
@@ -178,10 +180,11 @@ fn configured_replicas(policies: &Policies, options: &Options, topic: &str) -> u
 impl Found {
     fn into_cluster(mut self, policies: &Policies) -> Cluster {
         let idle = self.topics.values().filter(|topic| topic.rate == Some(0.0)).count();
+        self.use_averages(IDLE_RATE / idle as f64);
         if let Some(names) = self.replace_rates(Some(0.0), IDLE_RATE / idle as f64) {
             self.notes.push(format!(
-                "No traffic was seen for {names}, so {IDLE_RATE} messages a second are assumed \
-                 in all."
+                "No traffic was seen for {names}, so at most {IDLE_RATE} messages a second are \
+                 assumed in all."
             ));
         }
         if let Some(names) = self.replace_rates(None, UNKNOWN_RATE) {
@@ -224,6 +227,24 @@ impl Found {
             policies: self.policies,
             settings,
             notes: self.notes,
+        }
+    }
+
+    /// Gives the topics that were between two bursts their average rates, but at least `least`.
+    fn use_averages(&mut self, least: f64) {
+        let mut names = Vec::new();
+        for (name, topic) in &mut self.topics {
+            if topic.rate == Some(0.0) && topic.average_rate > 0.0 {
+                topic.rate = Some(topic.average_rate.max(least));
+                names.push(name);
+            }
+        }
+        if !names.is_empty() {
+            let names = listed(names, NAMES_SHOWN_MAX);
+            self.notes.push(format!(
+                "Traffic has paused for {names}, so at least the average since the nodes started \
+                 is assumed. --topic NAME=RATE sets the rate of a burst."
+            ));
         }
     }
 

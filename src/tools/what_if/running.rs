@@ -1,7 +1,7 @@
 //! Describes a running cluster. All requests need only the role `read`, and change nothing.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::{ArgMatches, FromArgMatches as _, Parser as _};
 use grapevine_admin::health::{Denial, Report};
@@ -26,6 +26,8 @@ use crate::client_flags::{ClientFlags, with_advice};
 /// Time over which rates are measured.
 const MEASURED_FOR: Duration = Duration::from_secs(2);
 
+/// Shortest time for an average. A burst at a node that has just started is no steady rate.
+const AVERAGED_FOR_MIN: Duration = Duration::from_secs(60);
 const REPLICAS: &str = "/replicas";
 
 pub(super) fn read(args: &ClusterArgs, flags: &ArgMatches) -> Result<Found, String> {
@@ -159,7 +161,10 @@ fn add_rates(
     after: &[Reading],
     between: Duration,
 ) {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     for (before, after) in before.iter().zip(after) {
+        let started = Duration::from_secs(u64::try_from(after.start_time()).unwrap_or(0));
+        let uptime = now.saturating_sub(started).max(AVERAGED_FOR_MIN);
         let counts =
             BTreeMap::from_iter(before.topics().map(|it| (&it.topic_name, it.message_count)));
         for topic in after.topics() {
@@ -167,6 +172,7 @@ fn add_rates(
             let rate = topic.message_count.saturating_sub(earlier) as f64 / between.as_secs_f64();
             if let Some(found) = topics.get_mut(&topic.topic_name) {
                 *found.rate.get_or_insert(0.0) += rate;
+                found.average_rate += topic.message_count as f64 / uptime.as_secs_f64();
             }
         }
     }
