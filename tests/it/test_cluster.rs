@@ -1,5 +1,7 @@
 //! `grapevine cluster`: a temporary cluster with faults, which leaves nothing behind.
 
+mod scenarios;
+
 use std::io::Write as _;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};

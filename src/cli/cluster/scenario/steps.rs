@@ -257,7 +257,8 @@ mod tests {
 
     fn steps_of(faults: &str) -> Vec<Step> {
         let run = "run = { heal = '20s', end = '60s' }";
-        let text = format!("schema = 1\ncluster.nodes = 3\n{run}\nfault = [{faults}]");
+        let text =
+            format!("schema = 1\ncluster.names = ['n1', 'n2', 'n3']\n{run}\nfault = [{faults}]");
         of(&Scenario::parse(&text, "test").unwrap().plan(0))
     }
 
