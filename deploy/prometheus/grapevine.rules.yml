@@ -121,7 +121,7 @@ groups:
           description: "`grapevine status` says why: {{ $labels.kind }}."
 
       - alert: GrapevineSeedsFail
-        expr: grapevine_troubles{kind=~"seeds|wrong_key"}
+        expr: grapevine_troubles{kind=~"seeds|wrong_key|gave_up"}
         for: 5m
         labels:
           severity: warning

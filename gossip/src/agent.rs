@@ -7,6 +7,7 @@ mod driver;
 mod handle;
 mod metrics;
 mod names;
+mod original;
 pub mod peer_stream;
 mod port;
 mod state;
@@ -38,6 +39,7 @@ use address_watch::AddressWatch;
 use deletions::Deletions;
 use driver::Driver;
 use names::NamesFile;
+use original::Conflicts;
 use state::StateDir;
 use watches::Watches;
 
@@ -75,6 +77,8 @@ pub struct Config {
     pub files: Option<SmallFiles<DirDisk>>,
     /// Whether topics are on this node's disk. A node with topics changes to no other cluster.
     pub has_topics: bool,
+    /// Whether the files are a backup, on which no node has run yet.
+    pub is_restored: bool,
     /// This node's nsqd. It is not listed while both ports are 0; [`Handle::set_producer_info`]
     /// changes them.
     pub producer: Producer,
@@ -96,6 +100,7 @@ impl Default for Config {
             keys: None,
             files: None,
             has_topics: false,
+            is_restored: false,
             producer: Producer::default(),
             inactive_producer_timeout: Duration::from_secs(45),
             tombstone_lifetime: Duration::from_secs(45),
@@ -135,6 +140,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     let node = state.node(rand::random())?;
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = state.next_epoch(u64::try_from(wall.as_millis()).unwrap_or(0), rand::random())?;
+    let conflicts = conflicts(&config, &state, addr);
     let boot = Boot {
         node,
         epoch,
@@ -171,13 +177,31 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         left: watch::Sender::new(false),
         accept_queues: peer_stream::AcceptQueues::default(),
         open_streams: peer_stream::OpenStreams::default(),
+        conflicts,
     });
     let handle = Handle { shared: Arc::clone(&shared) };
     handle.set_producer_info(config.producer);
+    handle.answer_about_ids();
     task::spawn(
         Driver::new(shared, socket, listener, state, names, AddressWatch::new(source)).run(),
     );
     Ok(handle)
+}
+
+/// Decides whether this process may be a copy of a node that runs elsewhere.
+fn conflicts(config: &Config, state: &StateDir, address: SocketAddr) -> Conflicts {
+    let peers = state.peers();
+    let last_address = state.address();
+    let has_moved = last_address.is_some_and(|last| last != address);
+    // Without seeds and former members, a copy finds no cluster that it could harm.
+    let calls_others = !config.seeds.is_empty() || !peers.is_empty();
+    if calls_others && (config.is_restored || has_moved) {
+        return Conflicts::of_possible_copy(last_address.into_iter().chain(peers).collect());
+    }
+    if last_address != Some(address) {
+        state.store_address(address);
+    }
+    Conflicts::default()
 }
 
 /// Binds UDP and TCP to the same port.
@@ -228,6 +252,7 @@ struct Shared {
     left: watch::Sender<bool>,
     accept_queues: peer_stream::AcceptQueues,
     open_streams: peer_stream::OpenStreams,
+    conflicts: Conflicts,
 }
 
 impl Shared {

@@ -34,7 +34,9 @@ pub mod swarm;
 mod text;
 pub mod what_if;
 
-pub use grapevine_engine::{BlockedLinks, World, coverage, evidence, outcome, plan, results, rng, trace, world};
+pub use grapevine_engine::{
+    BlockedLinks, World, coverage, evidence, outcome, plan, results, rng, trace, world,
+};
 
 #[cfg(test)]
 mod testing;

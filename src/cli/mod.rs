@@ -4,6 +4,7 @@ mod check;
 mod cluster;
 mod links;
 mod manual;
+mod restore;
 mod server;
 mod tool_table;
 

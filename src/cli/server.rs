@@ -128,7 +128,7 @@ impl Failure for String {}
 
 impl Failure for StartError {
     fn is_mistake(&self) -> bool {
-        matches!(self, Self::InvalidFile(_))
+        matches!(self, Self::InvalidFile(_) | Self::Copy(_))
     }
 }
 

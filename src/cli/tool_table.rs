@@ -12,7 +12,7 @@ use grapevine_tools::{
     nsq_to_http, nsq_to_nsq, peek, policy, publish, status, subscribe, to_nsq, topics,
 };
 
-use super::{check, links, manual, server};
+use super::{check, links, manual, restore, server};
 
 /// A command of this program.
 pub(super) struct Tool {
@@ -102,7 +102,9 @@ pub(super) const OWN: &[Tool] = tools! {
     "drain" "grapevine drain [flags] NODE" members::DrainFlags, members::drain,
         "make a node refuse publishes, so that consumers can empty it";
     "backup" "grapevine backup [flags] [NODE...]" backup::BackupFlags, backup::main,
-        "make a backup on all nodes or the named ones, while they run";
+        "back up all nodes or the named ones while they run, and fetch the archives";
+    "restore" "grapevine restore [flags] ARCHIVE DATA_PATH" restore::RestoreFlags, restore::main,
+        "make a backup the data path of a stopped node";
     "check" "grapevine check [flags] DATA_PATH|CONFIG_FILE" check::CheckFlags, check::main,
         "check or repair a backup or the data path of a stopped node, or validate a config file";
     "bench" "grapevine bench" bench::BenchFlags, bench::main,

@@ -7,6 +7,8 @@ use grapevine_auth::http_auth::HttpAuth;
 use grapevine_clock::unix_seconds;
 use grapevine_config::Options;
 use grapevine_net::sockets::host_port;
+use grapevine_storage::BackupFiles;
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 
 use crate::client::Client;
@@ -48,6 +50,8 @@ pub struct Node {
     pub(crate) handles: Arc<Handles>,
     pub(crate) crashes: Crashes,
     pub(crate) history: History,
+    /// The files of the backup that was last fetched, so that not every piece lists them again.
+    pub(crate) backup_files: Mutex<Option<Arc<BackupFiles>>>,
 }
 
 impl Node {
@@ -73,6 +77,7 @@ impl Node {
             peer_reports: Arc::new(PeerReports::new(&registry)),
             handles,
             crashes: Crashes::default(),
+            backup_files: Mutex::default(),
             history: History::new(&registry),
             registry,
             options,

@@ -66,6 +66,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     // Signals are caught from here on, so that a stop during the start is an orderly one.
     let mut stopping = Stopping::listen().map_err(StartError::Load)?;
     let data_path = DataPath::open(&options.data_path)?;
+    data_path.check_restore_is_complete().map_err(StartError::Load)?;
     let tls = Tls::open(&options).map_err(StartError::Tls)?;
     tls.watch();
     let auth = Authenticator::open(&options, &tls)
@@ -77,16 +78,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let tcp_port = port(&listeners.tcp);
     let http_port = port(&listeners.http);
     options.live.set_ports(tcp_port.unwrap_or_default(), http_port.unwrap_or_default());
-    let membership = gossip::Membership {
-        options: &options.gossip,
-        is_port_named: options.basics.given.contains_key("gossip-address"),
-        files: Some(data_path.small_files()),
-        has_topics: !data_path.topics().map_err(StartError::Load)?.is_empty(),
-        inactive_producer_timeout: options.inactive_producer_timeout,
-        tombstone_lifetime: options.tombstone_lifetime,
-    };
-    let gossip = membership.start(&mut listeners.conflicts).await?;
-    listeners.conflicts.report(!options.gossip.seed_addresses.is_empty());
+    let gossip = join(&options, &data_path, &mut listeners).await?;
     let lookupds = Lookupds::new(&options, &tls.client);
     let link = ClusterLink::new(gossip.clone()).with_lookupds(Arc::clone(&lookupds));
     let registry = Registry::new(data_path, registry_options(&options), clock, ids, link);
@@ -121,11 +113,55 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let background = start_tasks(&node, auth, policy_file);
-    let (steps, announcer) = super::stop::wait(&node, &mut stopping).await;
+    let (steps, announcer) = tokio::select! {
+        stopped = super::stop::wait(&node, &mut stopping) => stopped,
+        // An orderly stop would hand messages over, and leave the cluster, in the original's name.
+        why = gossip.gave_up() => {
+            stop.send_replace(true);
+            drop(background);
+            registry.exit();
+            let _ = task::blocking(move || registry.write_logs()).await;
+            return Err(StartError::Copy(why));
+        }
+    };
     stop.send_replace(true);
     shut_down(&registry, &mut serving, background, steps, announcer).await;
     info!("stopped");
     Ok(())
+}
+
+/// Starts gossip. Fails if the data path is a copy that would disturb its original.
+async fn join(
+    options: &Options,
+    data_path: &DataPath,
+    listeners: &mut Listeners,
+) -> Result<grapevine_gossip::Handle, StartError> {
+    let mut gossip_options = options.gossip.clone();
+    if let Some(prefix) = data_path.cluster_name_prefix().map_err(StartError::Load)? {
+        if options.basics.given.contains_key("lookupd-tcp-address") {
+            return Err(StartError::Copy(
+                "this data path is a separate copy, so it must not register at the nsqlookupd of \
+                 its original; remove -lookupd-tcp-address"
+                    .to_owned(),
+            ));
+        }
+        gossip_options.cluster_name.insert_str(0, &prefix);
+        info!(cluster = gossip_options.cluster_name, "this node is a separate copy");
+    }
+
+    let membership = gossip::Membership {
+        options: &gossip_options,
+        is_port_named: options.basics.given.contains_key("gossip-address"),
+        files: Some(data_path.small_files()),
+        has_topics: !data_path.topics().map_err(StartError::Load)?.is_empty(),
+        is_restored: data_path.is_backup(),
+        inactive_producer_timeout: options.inactive_producer_timeout,
+        tombstone_lifetime: options.tombstone_lifetime,
+    };
+    let gossip = membership.start(&mut listeners.conflicts).await?;
+    listeners.conflicts.report(!options.gossip.seed_addresses.is_empty());
+    gossip.look_for_original().await.map_err(StartError::Copy)?;
+    Ok(gossip)
 }
 
 /// Reads the policies of the data path, and the file of `-policy-file` if `path` names one.

@@ -1,6 +1,10 @@
-//! `grapevine backup` has running nodes make backups of their data paths, or remove them.
+//! `grapevine backup` has running nodes make backups of their data paths, and fetches them.
+
+pub mod archive;
+mod fetch;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +18,7 @@ use grapevine_remote::servers::{Servers, Unanswered};
 use http::Method;
 use serde::{Deserialize, Serialize};
 
+use self::fetch::{Fetched, Output, PIECE_TIME_MAX, fetch};
 use super::any_node::{AnyNode, in_one_line, name_those_that_left, reaching};
 use super::command_line::{Started, json_line, positive, run};
 use super::members::find;
@@ -24,7 +29,15 @@ use super::table::table;
 pub struct BackupFlags {
     #[command(flatten)]
     node: AnyNode,
-    /// remove the backups from the nodes, which frees their disk space
+    /// folder on this machine that gets an archive of each node's backup, or - to write that of one
+    /// node to the standard output
+    #[arg(long, value_name = "string")]
+    output: Option<String>,
+    /// make no new backups, but show or fetch those that the nodes have
+    #[arg(long)]
+    existing: bool,
+    /// remove the backups from the nodes, which frees their disk space; with -output, each once its
+    /// archive is complete
     #[arg(long)]
     remove: bool,
     /// how long to wait for a node's backup
@@ -32,34 +45,58 @@ pub struct BackupFlags {
     timeout: Duration,
 }
 
-/// The answer to `POST /backup` or `DELETE /backup`.
+/// The answer of `/backup`.
 #[derive(Deserialize, Serialize)]
 #[serde(untagged)]
 enum Done {
-    Made { path: String, time: u64, messages: u64, replicas: u64 },
-    Removed { removed: bool },
+    Made {
+        path: String,
+        time: u64,
+        messages: u64,
+        replicas: u64,
+        #[serde(flatten, skip_deserializing)]
+        fetched: Option<Fetched>,
+    },
+    Removed {
+        removed: bool,
+    },
 }
 
 /// Backs up the named nodes, or all. Exit code 1 unless each of them has done it.
 pub fn main(mut flags: BackupFlags, names: &[String]) -> Started {
     flags.node.check()?;
+    let output = flags.output.as_deref().map(prepare_output).transpose()?;
+    let is_piped = matches!(output, Some(Output::Stdout));
     Ok(run("backup", async {
         let view = flags.node.ask::<MembersDocument>(&flags.node.servers(), "/members").await;
         let (asked, view) = view.map_err(|refused| in_one_line(&refused))?;
         let servers = reaching(flags.node.servers_with_timeout(flags.timeout), &asked, &view);
         let (nodes, mut failures) = select(&view.members, names)?;
+        if is_piped && nodes.len() != 1 {
+            return Err("-output=- writes one archive, so name one node".to_owned());
+        }
         if names.is_empty() {
             name_those_that_left(&view);
             let asking = reaching(flags.node.servers(), &asked, &view);
             let stopped = stopped_nodes(&asking, &view.members).await;
             failures.extend(stopped.iter().map(|name| format!("{name} is stopped")));
         }
-        let method = if flags.remove { Method::DELETE } else { Method::POST };
+        let job = Job {
+            servers,
+            for_pieces: reaching(flags.node.servers_with_timeout(PIECE_TIME_MAX), &asked, &view),
+            method: match &output {
+                None if flags.remove => Method::DELETE,
+                _ if flags.existing => Method::GET,
+                _ => Method::POST,
+            },
+            output,
+            removes: flags.remove,
+        };
         // All at once, so that a message has no time to move from one node to another in between.
         let mut requests = Tasks::default();
         for node in nodes {
-            let (servers, method) = (servers.clone(), method.clone());
-            requests.spawn(async move { (request(&servers, method, &node).await, node) });
+            let job = job.clone();
+            requests.spawn(async move { (job.run(&node).await, node) });
         }
         let mut done = BTreeMap::new();
         for (answer, node) in requests.join_all().await {
@@ -68,9 +105,10 @@ pub fn main(mut flags: BackupFlags, names: &[String]) -> Started {
                 Err(reason) => failures.push(format!("{node}: {}", plain(&reason))),
             }
         }
-        terminal::out(&if flags.node.json { json_line(&done) } else { text(&done) });
+        let print = if is_piped { terminal::err } else { terminal::out };
+        print(&if flags.node.json { json_line(&done) } else { text(&done) });
         for member in view.members.iter().filter(|it| it.draining && !it.is_down()) {
-            if done.len() > 1 && !flags.remove {
+            if done.len() > 1 && job.method == Method::POST {
                 let name = member.name();
                 terminal::err(&format!(
                     "warning: {name} is draining, so the backups may lack messages that it was \
@@ -81,6 +119,49 @@ pub fn main(mut flags: BackupFlags, names: &[String]) -> Started {
         failures.sort();
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
     }))
+}
+
+/// Checks `-output` before any node gets work.
+fn prepare_output(path: &str) -> Result<Output, String> {
+    match path {
+        "" => Err("-output needs a folder, or -".to_owned()),
+        "-" if std::io::stdout().is_terminal() => {
+            Err("-output=- writes an archive, so redirect it to a file".to_owned())
+        }
+        "-" => Ok(Output::Stdout),
+        folder => {
+            let probe =
+                std::fs::create_dir_all(folder).and_then(|()| tempfile::tempfile_in(folder));
+            probe.map_err(|error| format!("-output={folder} is no writable folder: {error}"))?;
+            Ok(Output::Folder(folder.into()))
+        }
+    }
+}
+
+/// What is done with each node.
+#[derive(Clone)]
+struct Job {
+    servers: Servers,
+    /// The same with a shorter timeout.
+    for_pieces: Servers,
+    /// Of the first request to `/backup`.
+    method: Method,
+    output: Option<Output>,
+    removes: bool,
+}
+
+impl Job {
+    async fn run(self, node: &str) -> Result<Done, String> {
+        let mut done = request(&self.servers, self.method, node).await?;
+        if let (Done::Made { time, fetched, .. }, Some(output)) = (&mut done, self.output) {
+            *fetched = Some(fetch(&self.for_pieces, node, *time, output).await?);
+            if self.removes {
+                let removed = request(&self.servers, Method::DELETE, node).await;
+                removed.map_err(|why| format!("its backup is fetched, but not removed: {why}"))?;
+            }
+        }
+        Ok(done)
+    }
 }
 
 /// The nodes to ask, and a failure for each one that is meant but down.
@@ -104,6 +185,7 @@ async fn request(servers: &Servers, method: Method, node: &str) -> Result<Done, 
     match servers.send(method, node, "/backup", Bytes::new()).await {
         Ok(answer) => serde_json::from_slice(&answer.body)
             .map_err(|error| format!("its answer is not that of a node: {error}")),
+        Err(error) if error.reason == "NO_BACKUP" => Err("it has no backup".to_owned()),
         Err(Unanswered { status: Some(404), .. }) => {
             Err("its build cannot make backups; upgrade it".to_owned())
         }
@@ -114,15 +196,24 @@ async fn request(servers: &Servers, method: Method, node: &str) -> Result<Done, 
 fn text(done: &BTreeMap<String, Done>) -> String {
     let mut rows = vec![["node", "messages", "replicas", "path"].map(str::to_owned).to_vec()];
     let mut lines = String::new();
+    let mut checksums = String::new();
     for (node, done) in done {
         match done {
-            Done::Made { path, messages, replicas, .. } => {
+            Done::Made { path, messages, replicas, fetched, .. } => {
                 let [messages, replicas] = [*messages, *replicas].map(grapevine_format::count);
-                rows.push(vec![node.clone(), messages, replicas, path.clone()]);
+                let path = fetched.as_ref().map_or(path.as_str(), Fetched::path);
+                rows.push(vec![node.clone(), messages, replicas, path.to_owned()]);
+                checksums.extend(fetched.as_ref().map(Fetched::checksum_line));
             }
             Done::Removed { removed: true } => lines += &format!("{node}: backup removed\n"),
             Done::Removed { removed: false } => lines += &format!("{node}: no backup\n"),
         }
     }
-    if rows.len() > 1 { table(&rows, |column| matches!(column, 1 | 2)) } else { lines }
+    if rows.len() > 1 {
+        lines += &table(&rows, |column| matches!(column, 1 | 2));
+    }
+    if !checksums.is_empty() {
+        lines += &format!("\nSHA-256:\n{checksums}");
+    }
+    lines
 }

@@ -1,5 +1,8 @@
 //! Backups of running nodes, and what is delivered after a restore.
 
+mod archives;
+mod copies;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::sync::Mutex;

@@ -32,6 +32,7 @@ impl Kind {
             Self::HomeWaits | Self::HomeIncomplete => {
                 "Start the named node, or check its disk and network."
             }
+            Self::GaveUp => "To get its messages, remove its node.id and gossip.*, and start it.",
             Self::WrongKey => "Give that node the key file of this cluster.",
             Self::Network | Self::Link => {
                 "Open the ports between all nodes, and check their addresses."

@@ -58,6 +58,7 @@ kinds! {
     HomeWaits "home_waits" Error "waits for its home";
     Full "full" Error "full";
     WrongKey "wrong_key" Warning "wrong gossip key";
+    GaveUp "gave_up" Warning "a copy gave up";
     Network "network" Warning "network problem";
     Link "link" Warning "link problem";
     Crashes "crashes" Warning "keeps crashing";

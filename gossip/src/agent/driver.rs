@@ -66,6 +66,7 @@ pub(super) struct Driver {
     events: mpsc::Sender<StreamEvent>,
     inbox: mpsc::Receiver<StreamEvent>,
     warn_at: Instant,
+    stored_address: Option<SocketAddr>,
     check_at: Instant,
     uptimes: Uptimes,
     /// Members that went down, each with the time until which its leave message may still come.
@@ -108,6 +109,7 @@ impl Driver {
             events,
             inbox,
             warn_at: Instant::now(),
+            stored_address: None,
         }
     }
 
@@ -248,11 +250,7 @@ impl Driver {
                         tracing::debug!(%to, %error, "packet not sent");
                     }
                 }
-                Output::Connect { conn, to } => {
-                    let (sender, frames) = mpsc::unbounded_channel();
-                    self.streams.insert(conn, sender);
-                    task::spawn(stream::open(conn, to, frames, self.events.clone()));
-                }
+                Output::Connect { conn, to } => self.connect(conn, to),
                 Output::Write(conn, frame) => {
                     if let Some(sender) = self.streams.get(&conn) {
                         // Sending fails if the stream has just ended, which its own event reports.
@@ -268,6 +266,34 @@ impl Driver {
                 Output::PersistCluster(id) => self.state.store_cluster(id),
                 Output::Event(event) => self.announce(&event),
             }
+        }
+    }
+
+    fn handle(&self) -> Handle {
+        Handle { shared: Arc::clone(&self.shared) }
+    }
+
+    fn connect(&mut self, conn: ConnId, to: SocketAddr) {
+        let (sender, frames) = mpsc::unbounded_channel();
+        self.streams.insert(conn, sender);
+        let gossip = self.handle();
+        let events = self.events.clone();
+        task::spawn(async move {
+            if gossip.may_call(to).await {
+                stream::open(conn, to, frames, events).await;
+            } else {
+                let _ = events.send(StreamEvent::Closed { conn, is_refused: false }).await;
+            }
+        });
+    }
+
+    /// Until a node is a member at a new address, each of its starts must look for an original.
+    fn store_address_of_member(&mut self) {
+        let address = self.shared.addresses.lock().advertised;
+        let has_members = !self.shared.cluster.lock().membership().active().is_empty();
+        if has_members && self.stored_address != Some(address) {
+            self.stored_address = Some(address);
+            self.state.store_address(address);
         }
     }
 
@@ -302,8 +328,9 @@ impl Driver {
         let events = self.events.clone();
         let state = self.state.clone();
         state.store_epoch(epoch);
+        let gossip = self.handle();
         task::spawn(async move {
-            while !state.has_stored_epoch().await {
+            while !state.has_stored_epoch().await || !gossip.may_take_epoch().await {
                 tokio::time::sleep(PERSIST_CHECK_PERIOD).await;
             }
             let _ = events.send(StreamEvent::Persisted(epoch)).await;
@@ -350,7 +377,9 @@ impl Driver {
                         "another node answers at this node's gossip address; gossip has stopped"
                     ),
                     None => {
-                        tracing::error!("another process uses this node's id; gossip has stopped")
+                        tracing::error!("another process uses this node's id; gossip has stopped");
+                        let gossip = self.handle();
+                        task::spawn(async move { gossip.give_up(None).await });
                     }
                 }
                 self.shared.synced.send_replace(true);
@@ -380,7 +409,8 @@ impl Driver {
         self.check_at = Instant::now() + CHECK_PERIOD;
         self.address_watch.check_if_due(&self.shared, &self.events);
         self.review_streams();
-        let handle = Handle { shared: Arc::clone(&self.shared) };
+        self.store_address_of_member();
+        let handle = self.handle();
         for node in self.uptimes.replaced(&handle.members(), now_since(self.shared.started).at) {
             tracing::info!(%node, "member forgotten; a new node has its address");
             handle.forget(node);

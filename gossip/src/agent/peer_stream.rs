@@ -1,7 +1,7 @@
 //! Peer streams, at the gossip address: for replication, policies, backlogs, forwarding or legs.
 //!
 //! ```text
-//! opener    "gvcp", "plcy", "bklg", "frwd" or "legs" | greeting | frame, ...
+//! opener    "gvcp", "plcy", "bklg", "frwd", "legs" or "iden" | greeting | frame, ...
 //! acceptor  greeting | frame, ...
 //! ```
 //! Gossip's streams begin with the length of a frame, so their first byte is 0. Each frame is in an
@@ -72,6 +72,9 @@ pub const FORWARDING: Kind = Kind::new(*b"frwd", 8 * 1_024, Some(WRITE_MAX));
 
 /// Carries one consumer's connection to the home of its topic.
 pub const LEG: Kind = Kind::new(*b"legs", 1_024, None);
+
+/// Asks whether another process has the caller's id.
+pub(super) const IDENTITY: Kind = Kind::new(*b"iden", 1_024, Some(WRITE_MAX));
 
 impl Kind {
     const fn new(name: [u8; 4], buffer_bytes: usize, write_max: Option<Duration>) -> Self {

@@ -111,11 +111,25 @@ impl StateDir {
         self.store_later(SmallFile::GossipPeers, lines);
     }
 
+    /// The address at which this node was last a member.
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.read_shared(SmallFile::GossipAddress).trim().parse().ok()
+    }
+
+    pub(super) fn store_address(&self, address: SocketAddr) {
+        self.store_later(SmallFile::GossipAddress, format!("{address}\n"));
+    }
+
     /// Waits until all files are written, or have failed.
     pub(super) async fn flush(&self) {
         let Some(files) = self.files.clone() else { return };
         let flushed = task::blocking(move || {
-            for file in [SmallFile::ClusterId, SmallFile::GossipNames, SmallFile::GossipPeers] {
+            for file in [
+                SmallFile::ClusterId,
+                SmallFile::GossipAddress,
+                SmallFile::GossipNames,
+                SmallFile::GossipPeers,
+            ] {
                 files.flush(file);
             }
         });

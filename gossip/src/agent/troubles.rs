@@ -57,7 +57,7 @@ impl Handle {
     }
 
     /// Why other nodes cannot list this one until an operator acts: it has never joined and a seed
-    /// refuses it, or its address is gone.
+    /// refuses it, or its address is gone or belongs to another node.
     pub fn why_shut_out(&self) -> Option<String> {
         let is_synced = *self.shared.synced.borrow();
         let is_refused = || {
@@ -66,7 +66,8 @@ impl Handle {
             let mut troubles = failures.iter().map(|failure| failure.trouble);
             troubles.any(|trouble| trouble.is_refusal() && trouble != SeedTrouble::Closes)
         };
-        if !is_synced && is_refused() {
+        let is_stopped = self.shared.cluster.lock().is_stopped();
+        if is_stopped || (!is_synced && is_refused()) {
             return Some(self.troubles().join("; "));
         }
         self.address_trouble()

@@ -129,8 +129,8 @@ impl Cluster {
     }
 
     /// Whether gossip has stopped, because another node has this id or address.
-    pub const fn is_stopped(&self) -> bool {
-        self.is_stopped
+    pub fn is_stopped(&self) -> bool {
+        self.is_stopped && !self.membership.has_left()
     }
 
     /// The other node at this node's own address, if gossip stopped because of it.

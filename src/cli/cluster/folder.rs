@@ -42,6 +42,10 @@ impl Folder {
         &self.path
     }
 
+    pub(super) fn data_path(&self, node: usize) -> PathBuf {
+        self.path.join(format!("node{}", node + 1))
+    }
+
     /// The folder stays as long as some process has this open.
     pub(super) fn handle(&self) -> io::Result<PipeWriter> {
         self.in_use.try_clone()

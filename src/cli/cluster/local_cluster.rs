@@ -56,7 +56,7 @@ impl LocalCluster {
 
         let mut nodes = Vec::new();
         for (index, ports) in ports.into_iter().enumerate() {
-            let data_path = folder.path().join(format!("node{}", index + 1));
+            let data_path = folder.data_path(index);
             let flags = [own_flags.clone(), setup.flags_of(index, folder.path())?].concat();
             let proxy = network.proxy_of(index)?;
             nodes.push(LocalNode::new(setup.name_of(index), ports, data_path, flags, proxy));

@@ -9,6 +9,7 @@
 
 mod action;
 mod addresses;
+mod backups;
 mod commands;
 mod control;
 mod cuts;
@@ -85,6 +86,8 @@ async fn run(
     folder: &Folder,
     parent_ended: impl Future<Output = ()>,
 ) -> io::Result<bool> {
+    // Signals are caught only after this, so that Ctrl-C ends a long restore at once.
+    backups::restore(setup.backups(), folder).map_err(io::Error::other)?;
     let stopped = stopped();
     let mut cluster = LocalCluster::prepare(setup, folder).await?;
     let may_end_early = !matches!(setup.mode(), Mode::Demo(_));

@@ -1,7 +1,7 @@
 //! The command line of `grapevine cluster`, and the flags of the nodes that follow from it.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use grapevine_process::terminal;
 use grapevine_replication::REPLICAS_MAX;
 use grapevine_tools::command_line::mistake;
 
+use super::backups;
 use super::lookups::NodeSet;
 use super::ports::Service;
 use super::scenario::Scenario;
@@ -56,6 +57,10 @@ pub(in crate::cli) struct ClusterFlags {
     /// print lines of JSON; the first one has all addresses, and means that the cluster is ready
     #[arg(long)]
     json: bool,
+    /// archive of a backup, or a folder with such archives; each becomes a node that cannot reach
+    /// its original cluster (may be given multiple times)
+    #[arg(long)]
+    restore: Vec<String>,
     /// play the faults of this scenario of the simulator, a file or a built-in one, then exit
     #[arg(long, value_name = "string")]
     scenario: Option<String>,
@@ -89,6 +94,8 @@ pub(super) struct Setup {
     flags: ClusterFlags,
     mode: Mode,
     node_count: usize,
+    /// One for each node, or none.
+    backups: Vec<PathBuf>,
     /// The flags for all nodes that the user has given.
     node_flags: Vec<String>,
     /// The options of a node with only those flags.
@@ -111,7 +118,14 @@ impl Setup {
     fn check(words: Words) -> Result<Self, String> {
         let flags: ClusterFlags = go_flags::values(&words.flags).map_err(|it| it.to_string())?;
         let mode = mode_of(&flags, |name| words.flags.iter().any(|(given, _)| given == name))?;
+        let backups = backups::find(&flags.restore)?;
         let node_count = match &mode {
+            _ if backups.len() > NODES_MAX => {
+                return Err(format!(
+                    "-restore takes at most {NODES_MAX} backups, one of each node"
+                ));
+            }
+            _ if !backups.is_empty() => backups.len(),
             Mode::Scenario(scenario) => scenario.node_count(),
             Mode::Commands | Mode::Demo(_) => usize::try_from(flags.nodes).unwrap_or(usize::MAX),
         };
@@ -131,7 +145,7 @@ impl Setup {
         }
         node_flags.extend(words.rest);
         let node_options = check_node_flags(&node_flags)?;
-        Ok(Self { flags, mode, node_count, node_flags, node_options })
+        Ok(Self { flags, mode, node_count, backups, node_flags, node_options })
     }
 
     pub(super) const fn mode(&self) -> &Mode {
@@ -140,6 +154,10 @@ impl Setup {
 
     pub(super) const fn node_count(&self) -> usize {
         self.node_count
+    }
+
+    pub(super) fn backups(&self) -> &[PathBuf] {
+        &self.backups
     }
 
     pub(super) const fn is_json(&self) -> bool {
@@ -152,7 +170,8 @@ impl Setup {
 
     /// With the default ports at the first node, the examples of the manual work as they are.
     pub(super) const fn prefers_usual_ports(&self) -> bool {
-        !self.flags.free_ports && !self.flags.demo
+        // A drill may run on a machine of production, whose clients must not end up here.
+        !self.flags.free_ports && !self.flags.demo && self.backups.is_empty()
     }
 
     fn scenario(&self) -> Option<&Scenario> {
@@ -195,6 +214,9 @@ impl Setup {
 
 fn mode_of(flags: &ClusterFlags, is_given: impl Fn(&str) -> bool) -> Result<Mode, String> {
     let refusal = match &flags.scenario {
+        _ if is_given("restore") && ["nodes", "demo", "scenario"].into_iter().any(&is_given) => {
+            "-restore starts one node for each backup, and takes no -nodes, -demo or -scenario"
+        }
         Some(_) if flags.demo => "-demo has its own faults, so it takes no -scenario",
         Some(_) if is_given("nodes") => "a scenario has its own nodes; use -set cluster.nodes=N",
         Some(name) => {

@@ -31,13 +31,13 @@ const BACKUP_DIR: &str = "backup";
 const NEW_DIR: &str = "backup.new.tmp";
 const OLD_DIR: &str = "backup.old.tmp";
 /// Describes a backup. A folder without it is somebody else's, and is never removed.
-const MANIFEST_FILE: &str = "backup.json";
+pub(crate) const MANIFEST_FILE: &str = "backup.json";
 
 /// Bytes that a backup leaves free, so that it is not what makes the node refuse publishes.
 const FREE_BYTES_MIN: u64 = 32 << 20;
 
 /// Levels of folders in a backup: itself, `chapters`, a topic, and a chapter.
-const LEVELS_MAX: usize = 4;
+pub(crate) const LEVELS_MAX: usize = 4;
 
 /// Why a backup was not made or removed.
 #[derive(Debug, thiserror::Error)]
@@ -74,6 +74,11 @@ impl DataPath {
     pub fn backup_manifest(&self) -> io::Result<Option<Vec<u8>>> {
         let dir = self.backup_dir();
         if dir.is_dir() { read_file(&dir.join(MANIFEST_FILE)) } else { Ok(None) }
+    }
+
+    /// Whether this data path is itself a backup, on which no node has run yet.
+    pub fn is_backup(&self) -> bool {
+        self.dir().join(MANIFEST_FILE).exists()
     }
 
     /// Prepares a backup. The last one stays until the new one is complete.
@@ -179,20 +184,10 @@ impl NewBackup<'_> {
     /// Syncs the backup, and lets it replace the last one.
     pub fn finish(self, manifest: &[u8]) -> Result<(), BackupError> {
         replace_file(&self.dir, MANIFEST_FILE, manifest, false)?;
-        self.sync().map_err(|error| of_path(&self.dir, error))?;
+        sync_backup(&self.dir).map_err(|error| of_path(&self.dir, error))?;
         self.data_path.set_last_backup_aside()?;
         fs::rename(&self.dir, self.data_path.backup_dir())?;
         Ok(sync_dir(self.data_path.dir())?)
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        // One call serves all files. Unlike a sync of a linked segment, it also leaves the report
-        // of a failed write to the log that must act on it.
-        #[cfg(target_os = "linux")]
-        if crate::data_path::syncfs_reports_errors() {
-            return Ok(rustix::fs::syncfs(File::open(&self.dir)?)?);
-        }
-        sync_tree(&self.dir, LEVELS_MAX)
     }
 }
 
@@ -224,6 +219,17 @@ fn copy_files(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
         .map_err(|error| of_path(&path, error))?;
     }
     Ok(())
+}
+
+/// Syncs all files of the backup in `dir`.
+pub(crate) fn sync_backup(dir: &Path) -> io::Result<()> {
+    // One call serves all files. Unlike a sync of a linked segment, it also leaves the report
+    // of a failed write to the log that must act on it.
+    #[cfg(target_os = "linux")]
+    if crate::data_path::syncfs_reports_errors() {
+        return Ok(rustix::fs::syncfs(File::open(dir)?)?);
+    }
+    sync_tree(dir, LEVELS_MAX)
 }
 
 fn sync_tree(dir: &Path, levels: usize) -> io::Result<()> {

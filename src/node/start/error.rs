@@ -42,6 +42,9 @@ pub enum StartError {
     /// Gossip cannot start.
     #[error("gossip-address: {0}")]
     Gossip(String),
+    /// The data path is a copy that must not run like this; the text says what to do.
+    #[error("{0}")]
+    Copy(String),
     /// An auth, key or policy file has a mistake; the text names the flag and the file.
     #[error("{0}")]
     InvalidFile(String),

@@ -40,6 +40,8 @@ pub(crate) struct Membership<'a> {
     pub(crate) files: Option<&'a SmallFiles<DirDisk>>,
     /// Whether topics are on disk.
     pub(crate) has_topics: bool,
+    /// Whether the data path is a backup, on which no node has run yet.
+    pub(crate) is_restored: bool,
     pub(crate) inactive_producer_timeout: Duration,
     pub(crate) tombstone_lifetime: Duration,
 }
@@ -70,6 +72,7 @@ impl Membership<'_> {
             keys,
             files: self.files.cloned(),
             has_topics: self.has_topics,
+            is_restored: self.is_restored,
             producer: Producer::default(),
             inactive_producer_timeout: self.inactive_producer_timeout,
             tombstone_lifetime: self.tombstone_lifetime,

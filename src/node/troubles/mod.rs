@@ -172,6 +172,7 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
     let own = [
         gossip.network_trouble().map(|text| (Kind::Network, text)),
         missing_streams_trouble(registry).map(|text| (Kind::Link, text)),
+        gossip.member_that_gave_up().map(|text| (Kind::GaveUp, text)),
         refused.map(|caller| (Kind::WrongKey, wrong_key(caller))),
         (!is_ok).then(|| (Kind::Storage, storage())),
         node.crashes.trouble(now).map(|text| (Kind::Crashes, text)),

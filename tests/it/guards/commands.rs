@@ -231,6 +231,14 @@ impl Operator<'_> {
             check.arg(made[node.nsqd().http()]["path"].as_str().expect("a backup of each node"));
             assert_prints(check, "");
         }
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let mut fetch = self.command("backup -existing");
+        fetch.arg("-output").arg(folder.path());
+        assert_prints(fetch, "SHA-256");
+        let archive = folder.path().read_dir().expect("a folder").flatten().next();
+        let mut restore = self.bare("restore");
+        restore.arg(archive.expect("an archive").path()).arg(folder.path().join("data"));
+        assert_prints(restore, "is restored");
         self.says("backup -remove", "backup removed");
     }
 

@@ -19,6 +19,8 @@ pub enum SmallFile {
     DroppedRecords,
     /// The nodes that have joined, and whether each is still expected.
     ExpectedNodes,
+    /// The address at which the node was last a member.
+    GossipAddress,
     /// Gossip's epoch, which grows with each start.
     GossipEpoch,
     /// The names of topics and channels that gossip keeps.
@@ -43,6 +45,8 @@ pub enum SmallFile {
     RecentSettings,
     /// The replication factors that operators have set.
     ReplicationFactors,
+    /// The prefix for the cluster name of a copy that must stay apart from its original.
+    SeparateCluster,
     /// The time before which the cluster has dropped the settings that end something.
     SettingsHorizon,
     /// The starts since the last clean stop.
@@ -53,7 +57,7 @@ pub enum SmallFile {
 
 impl SmallFile {
     /// All of them, in the order above.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 25] = [
         Self::ClockSteps,
         Self::ClusterChanges,
         Self::ClusterId,
@@ -62,6 +66,7 @@ impl SmallFile {
         Self::Drain,
         Self::DroppedRecords,
         Self::ExpectedNodes,
+        Self::GossipAddress,
         Self::GossipEpoch,
         Self::GossipNames,
         Self::GossipPeers,
@@ -74,6 +79,7 @@ impl SmallFile {
         Self::PolicyFileText,
         Self::RecentSettings,
         Self::ReplicationFactors,
+        Self::SeparateCluster,
         Self::SettingsHorizon,
         Self::Starts,
         Self::StoppedNodes,
@@ -90,6 +96,7 @@ impl SmallFile {
             Self::Drain => "drain",
             Self::DroppedRecords => "dropped-records",
             Self::ExpectedNodes => "expected-nodes",
+            Self::GossipAddress => "gossip.address",
             Self::GossipEpoch => "gossip.epoch",
             Self::GossipNames => "gossip.names",
             Self::GossipPeers => "gossip.peers",
@@ -102,6 +109,7 @@ impl SmallFile {
             Self::PolicyFileText => "policies.file",
             Self::RecentSettings => "recent-settings",
             Self::ReplicationFactors => "replicas-of-topics",
+            Self::SeparateCluster => "separate-cluster",
             Self::SettingsHorizon => "settings-horizon",
             Self::Starts => "starts",
             Self::StoppedNodes => "stopped-nodes",
@@ -131,11 +139,13 @@ impl SmallFile {
             Self::ClockSteps
             | Self::DiskCheck
             | Self::Drain
+            | Self::GossipAddress
             | Self::GossipEpoch
             | Self::GossipPeers
             | Self::LastAlive
             | Self::MemberSince
             | Self::NodeId
+            | Self::SeparateCluster
             | Self::Starts => false,
         }
     }

@@ -99,6 +99,8 @@ async fn each_client_does_what_the_file_says_and_is_told_what_is_missing() {
         ("reader", "GET /history", 200, "samples"),
         ("reader", "POST /pub?topic=orders", 403, "which joe does not have"),
         ("reader", "POST /topic/delete?topic=orders", 403, "this needs the role admin"),
+        ("reader", "GET /backup/files", 403, "this needs the role admin"),
+        ("reader", "GET /backup/data?id=1&offset=0", 403, "this needs the role admin"),
         ("reader", "POST /backup", 403, "this needs the role admin"),
         ("reader", "DELETE /backup", 403, "this needs the role admin"),
         ("reader", "GET /nowhere", 404, "NOT_FOUND"),

@@ -1,0 +1,128 @@
+//! `grapevine restore` makes a backup the data path of a stopped node.
+
+use std::fs::File;
+use std::io::{self, BufReader};
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+use grapevine_node::Contents;
+use grapevine_process::terminal;
+use grapevine_storage::{BackupFiles, DataPath, DataPathError, Restore, SmallFile, create_dir};
+use grapevine_tools::backup::archive;
+use grapevine_tools::command_line::{Started, ended};
+
+#[derive(Clone, Debug, Parser)]
+pub(super) struct RestoreFlags {
+    /// restore although the data path has files; they move to its folder before-restore.N
+    #[arg(long)]
+    replace: bool,
+    /// with -replace: delete those files instead, once the backup has proved intact
+    #[arg(long)]
+    discard: bool,
+    /// put the node into a separate cluster that cannot join the original one, as for staging
+    #[arg(long)]
+    separate: bool,
+}
+
+/// What a restore has done.
+pub(super) struct Restored {
+    node_id: Vec<u8>,
+    contents: Contents,
+    name_prefix: Option<String>,
+    former_files: Option<PathBuf>,
+}
+
+impl Restored {
+    /// The content of the file `node.id`.
+    pub(super) fn node_id(&self) -> &[u8] {
+        &self.node_id
+    }
+
+    pub(super) const fn contents(&self) -> Contents {
+        self.contents
+    }
+}
+
+pub(super) fn main(flags: RestoreFlags, words: &[String]) -> Started {
+    let [source, data_path] = words else {
+        return Err("name an archive, the folder of a backup or -, and then a data path".to_owned());
+    };
+    let restored = restore(&flags, Path::new(source), Path::new(data_path)).map(|restored| {
+        terminal::out(&format!("{data_path} is restored, with {}.\n", restored.contents));
+        if let Some(folder) = restored.former_files {
+            terminal::out(&format!("Its former files are in {}.\n", folder.display()));
+        }
+        if let Some(prefix) = restored.name_prefix {
+            terminal::out(&format!("Its node puts {prefix:?} in front of its cluster name.\n"));
+        }
+    });
+    Ok(ended("restore", restored))
+}
+
+/// Restores into a new data path, for a cluster that stays apart from the original one.
+pub(super) fn separate_copy(source: &Path, dir: &Path) -> Result<Restored, String> {
+    restore(&RestoreFlags { replace: false, discard: false, separate: true }, source, dir)
+}
+
+fn restore(flags: &RestoreFlags, source: &Path, dir: &Path) -> Result<Restored, String> {
+    let of_dir = |error: io::Error| format!("{}: {error}", dir.display());
+    let of_source = |error: io::Error| format!("cannot restore {}: {error}", source.display());
+    create_dir(dir).map_err(of_dir)?;
+    let data_path = DataPath::open(dir).map_err(|error| match error {
+        DataPathError::Locked { .. } => format!("{} is in use; stop its node first", dir.display()),
+        error => error.to_string(),
+    })?;
+    if data_path.is_backup() && source.canonicalize().ok() == dir.canonicalize().ok() {
+        return Err("a backup cannot be restored into itself; name another data path".to_owned());
+    }
+    let restore = Restore::begin(data_path).map_err(of_dir)?;
+    if !flags.replace && !restore.replaced().map_err(of_dir)?.is_empty() {
+        return Err(format!(
+            "{} is not empty; with -replace, its files move to a folder in it",
+            dir.display()
+        ));
+    }
+
+    add_files(source, &restore).map_err(of_source)?;
+    let (node_id, contents) = inspect(&restore).map_err(of_source)?;
+    let name_prefix =
+        flags.separate.then(|| restore.make_separate()).transpose().map_err(of_source)?;
+    let mut former_files = restore.finish().map_err(of_dir)?;
+    if flags.discard {
+        former_files.take().map_or(Ok(()), std::fs::remove_dir_all).map_err(of_dir)?;
+    }
+    Ok(Restored { node_id, contents, name_prefix, former_files })
+}
+
+fn add_files(source: &Path, restore: &Restore) -> io::Result<()> {
+    if source == Path::new("-") {
+        archive::unpack(io::stdin().lock(), restore)?;
+        // The program that writes to the pipe would fail if the padding stayed unread.
+        return io::copy(&mut io::stdin(), &mut io::sink()).map(drop);
+    }
+    if !source.is_dir() {
+        return archive::unpack(BufReader::new(File::open(source)?), restore);
+    }
+
+    let Some(list) = BackupFiles::list(source)? else {
+        return Err(io::Error::other("this folder is not a backup; name one archive"));
+    };
+    for folder in list.folders() {
+        restore.add_folder(Path::new(folder))?;
+    }
+    for (path, _) in list.files() {
+        restore.add_file(Path::new(path), &mut File::open(source.join(path))?)?;
+    }
+    if !list.is_current()? {
+        return Err(io::Error::other("the backup was replaced or removed meanwhile"));
+    }
+    Ok(())
+}
+
+/// Reads the backup as a start does, before it takes the place of anything.
+fn inspect(restore: &Restore) -> io::Result<(Vec<u8>, Contents)> {
+    let backup = DataPath::open(restore.unpacked()?).map_err(io::Error::other)?;
+    backup.check_format()?;
+    let node_id = backup.small_files().read(SmallFile::NodeId)?.unwrap_or_default();
+    Ok((node_id, Contents::of(&backup)?))
+}

@@ -1,0 +1,90 @@
+//! Backups that are fetched as archives, and restored from them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::{REPLICAS, cluster, publish, take_all};
+use crate::support::{Nsqd, Outcome, assert_says, command_of, is_reference, run_to_exit, tool};
+
+/// Backs up all nodes into `folder`. Returns the archive of each.
+pub(super) fn fetch(nodes: &[Nsqd], folder: &Path) -> Vec<PathBuf> {
+    let line = format!("backup -json -remove -output \"{}\"", folder.display());
+    let (code, said) = tool(&nodes[0], &line);
+    assert!(code == Some(0) && said.contains(": fetched "), "{said}");
+    let done: Value = serde_json::from_str(said.lines().next().expect("a line")).expect("JSON");
+    nodes.iter().map(|node| done[node.http()]["archive"].as_str().expect("a path").into()).collect()
+}
+
+pub(super) fn restore(archive: &Path, node: &Nsqd, flags: &[&str]) -> Outcome {
+    let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
+    command.arg("restore").args(flags).arg(archive).arg(node.data_path());
+    run_to_exit(command)
+}
+
+#[test]
+fn a_cluster_is_restored_from_its_archives() {
+    if is_reference() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let nodes = &mut cluster(&REPLICAS).nodes;
+    let bodies = Vec::from_iter(nodes.iter().flat_map(|node| publish(node, &node.http(), 100)));
+    let archives = fetch(nodes, folder.path());
+    assert_eq!(nodes[0].get("/backup").status, 404);
+    assert_says(&nodes[0], "delete -yes t", 0, "");
+
+    assert!(restore(&archives[0], &nodes[0], &["-replace"]).stderr.contains("stop its node"));
+    nodes.iter_mut().for_each(Nsqd::kill);
+    assert!(restore(&archives[0], &nodes[0], &[]).stderr.contains("is not empty"));
+    for (node, archive) in nodes.iter_mut().zip(&archives) {
+        let restored = restore(archive, node, &["-replace"]);
+        assert!(restored.stdout.contains("before-restore.1"), "{restored:?}");
+        node.launch();
+    }
+    take_all(nodes, bodies);
+}
+
+#[test]
+fn an_archive_of_several_pieces_passes_pipes_and_a_damaged_one_changes_nothing() {
+    if is_reference() {
+        return;
+    }
+    let mut node = Nsqd::start(&[]);
+    for _ in 0..9 {
+        node.post_ok("/pub?topic=t", &vec![b'x'; 1_000_000]);
+    }
+    assert_says(&node, "backup -existing", 1, "it has no backup");
+    let mut backup = command_of(env!("CARGO_BIN_EXE_grapevine"));
+    backup.args(["backup", "-output=-", "-nsqd-http-address", &node.http()]);
+    let archive = backup.output().unwrap().stdout;
+    node.post_ok("/pub?topic=t", b"later");
+    node.kill();
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let restore_piped = |bytes: &[u8]| {
+        fs::write(&file, bytes).unwrap();
+        let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
+        command.args(["restore", "-replace", "-"]).arg(node.data_path());
+        let output = command.stdin(file.reopen().unwrap()).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    assert!(restore_piped(&archive[..5_000_000]).contains("incomplete"));
+    assert!(!node.data_path().join("before-restore.1").exists());
+    assert!(restore_piped(&archive).contains("with 9 messages"));
+}
+
+#[test]
+fn a_download_does_not_go_on_in_the_next_backup() {
+    if is_reference() {
+        return;
+    }
+    let node = Nsqd::start(&[]);
+    node.post_ok("/backup", b"");
+    let id = node.get("/backup/files").json()["id"].take();
+    let piece = format!("/backup/data?offset=0&id={}", id.as_str().unwrap());
+    assert_eq!(node.get(&piece).status, 200);
+    node.post_ok("/backup", b"");
+    assert_eq!(node.get(&piece).status, 409);
+}
