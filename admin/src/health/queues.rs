@@ -158,8 +158,13 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
 fn advice(kind: Kind, sum: &Queue) -> String {
     let blocking = sum.blocking.first().map(|it| &it.id);
     let id = blocking.or(sum.failing.as_ref().map(|it| &it.id));
+    let mut name = sum.name();
+    // A command would take such a name for a flag.
+    if name.starts_with('-') {
+        name.insert_str(0, "-- ");
+    }
     // The name comes last, since it may have the other word in it.
-    kind.advice().replace("ID", id.map_or("ID", String::as_str)).replace("QUEUE", &sum.name())
+    kind.advice().replace("ID", id.map_or("ID", String::as_str)).replace("QUEUE", &name)
 }
 
 /// The end of the sentence about a channel without consumers, if it has some at other nodes. Stock

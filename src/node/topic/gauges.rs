@@ -118,10 +118,10 @@ impl Watched {
         all.collect()
     }
 
-    /// Logs the first of them, unless the log has it.
+    /// Logs the first of them, unless the log has it. The key is left out, because it is a part of
+    /// the body.
     fn log_blocked_key(&mut self, topic: &str, now: Moment) {
-        let Some(Blocking { id, key, attempts, behind, .. }) =
-            self.blocking(now).into_iter().next()
+        let Some(Blocking { id, attempts, behind, .. }) = self.blocking(now).into_iter().next()
         else {
             return;
         };
@@ -133,7 +133,6 @@ impl Watched {
             warn!(
                 topic,
                 channel = self.gauge.channel.as_deref(),
-                key,
                 id,
                 attempts,
                 behind,
