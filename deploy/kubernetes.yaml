@@ -76,8 +76,8 @@ spec:
     metadata:
       labels: { app.kubernetes.io/name: grapevine }
     spec:
-      # Longer than preStop and -drain-on-stop together.
-      terminationGracePeriodSeconds: 90
+      # preStop and the longest stop take 32 s more than -drain-on-stop. The rest is for the last sync.
+      terminationGracePeriodSeconds: 120
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

@@ -39,8 +39,8 @@ spec:
       {{- end }}
     spec:
       {{- include "grapevine.pod" (list . $nsqd) | nindent 6 }}
-      # Longer than preStop and -drain-on-stop together.
-      terminationGracePeriodSeconds: {{ add $nsqd.drainSeconds 30 }}
+      # preStop and the longest stop take 32 s more than -drain-on-stop. The rest is for the last sync.
+      terminationGracePeriodSeconds: {{ add $nsqd.drainSeconds 60 }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
