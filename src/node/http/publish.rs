@@ -16,13 +16,14 @@ use grapevine_protocol::documents::REPEATS_HEADER;
 use grapevine_protocol::{parse_mpub, split_mpub_lines};
 use grapevine_storage::Batch;
 use http::{HeaderValue, header};
+use tokio::sync::Mutex;
 
 use super::delay::{DelayError, delay_of};
 use super::topics::topic_name;
 use crate::topic::push_with_keys;
 use crate::{Node, StoreError, Topic, forward};
 
-const MSG_TOO_BIG: ApiError = ApiError::too_large("MSG_TOO_BIG");
+pub(super) const MSG_TOO_BIG: ApiError = ApiError::too_large("MSG_TOO_BIG");
 pub(super) const BODY_TOO_BIG: ApiError = ApiError::too_large("BODY_TOO_BIG");
 pub(super) const INVALID_DEFER: ApiError = ApiError::bad_request("INVALID_DEFER");
 
@@ -55,6 +56,20 @@ const PARAMETERS: [(&str, &str); 4] = [
 
 /// Size of a record in a batch without its body, to reserve the right capacity.
 const RECORD_BYTES: usize = 40;
+
+/// The most messages of an `/mpub` that are stored at once. As records, lines of one byte take
+/// twenty times their size.
+const BATCH_MESSAGES_MAX: usize = 100_000;
+
+/// Lets one request at a time exceed [`BATCH_MESSAGES_MAX`].
+static HUGE_BATCH: Mutex<()> = Mutex::const_new(());
+
+/// The size of an `/mpub`.
+#[derive(Clone, Copy)]
+struct Size {
+    messages: usize,
+    bytes: usize,
+}
 
 /// A publish that gets `OK`.
 #[derive(Clone, Copy, Debug, Default)]
@@ -162,14 +177,53 @@ pub(super) async fn store_many(
     let push = |batch: &mut Batch, body: &[u8]| {
         push_with_keys(batch, body, deliver_at, extractor.as_deref(), named)
     };
-    let batch = match is_binary {
-        true => binary_batch(node, &content, push)?,
-        false => text_batch(node, &content, push)?,
-    };
-    if batch.is_empty() {
-        return Ok(Published::default());
+    if is_binary {
+        // Errors have the codes of `MPUB` without `E_`.
+        let limit = |bytes: u64| u32::try_from(bytes).unwrap_or(u32::MAX);
+        let messages = parse_mpub(&content, limit(node.options.max_msg_size), limit(bytes_max))
+            .map_err(|error| ApiError::too_large(error.code.http_message()))?;
+        let size = Size { messages: messages.len(), bytes: content.len() };
+        store_in_batches(node, &topic, size, messages, push).await
+    } else {
+        let size = measure_lines(node, &content)?;
+        store_in_batches(node, &topic, size, split_mpub_lines(&content), push).await
     }
-    store(node, &topic, batch).await
+}
+
+/// Stores the messages of a request. Only a huge number of them takes more than one batch.
+async fn store_in_batches<'a>(
+    node: &Node,
+    topic: &Arc<Topic>,
+    size: Size,
+    mut messages: impl Iterator<Item = &'a [u8]>,
+    push: impl Fn(&mut Batch, &[u8]),
+) -> Result<Published, ApiError> {
+    // A queue with a limit accepts or refuses a request as a whole, and needs one batch for that.
+    let is_huge = size.messages > BATCH_MESSAGES_MAX && has_queue_limit(node, topic);
+    let _turn = if is_huge { Some(HUGE_BATCH.lock().await) } else { None };
+    let per_batch = if is_huge { size.messages } else { BATCH_MESSAGES_MAX };
+    let mut published = Published::default();
+    for stored in (0..size.messages).step_by(per_batch) {
+        let count = per_batch.min(size.messages - stored);
+        let mut batch = Batch::with_capacity(size.bytes + count * RECORD_BYTES);
+        for message in messages.by_ref().take(count) {
+            push(&mut batch, message);
+        }
+        match store(node, topic, batch).await {
+            Ok(part) => published.repeats += part.repeats,
+            Err(error) if stored == 0 => return Err(error),
+            // The earlier batches are stored, so the error must not say that nothing is.
+            Err(_) => return Err(MAY_BE_STORED),
+        }
+    }
+    Ok(published)
+}
+
+/// Whether a policy limits the size of any queue of the topic.
+fn has_queue_limit(node: &Node, topic: &Topic) -> bool {
+    let policies = node.registry.policies();
+    let mut of_topic = policies.iter().filter(|policy| policy.topic.fits(topic.name()));
+    of_topic.any(|policy| policy.rules.max_messages.is_some() || policy.rules.max_bytes.is_some())
 }
 
 async fn store(node: &Node, topic: &Arc<Topic>, mut batch: Batch) -> Result<Published, ApiError> {
@@ -200,38 +254,16 @@ pub(super) fn parse_query(query: Option<&str>) -> Result<Query, ApiError> {
     }
 }
 
-/// Parses the content of an `MPUB` without its length. Errors have its codes without `E_`, and 413.
-fn binary_batch(
-    node: &Node,
-    content: &[u8],
-    push: impl Fn(&mut Batch, &[u8]),
-) -> Result<Batch, ApiError> {
-    let limit = |bytes: u64| u32::try_from(bytes).unwrap_or(u32::MAX);
-    let msg_max = limit(node.options.max_msg_size);
-    let body_max = limit(node.options.max_body_size);
-    let messages = parse_mpub(content, msg_max, body_max)
-        .map_err(|error| ApiError::too_large(error.code.http_message()))?;
-    let mut batch = Batch::with_capacity(content.len() + messages.len() * RECORD_BYTES);
-    for message in messages {
-        push(&mut batch, message);
-    }
-    Ok(batch)
-}
-
-/// Makes a message of each line. One line that is too long refuses the whole request.
-fn text_batch(
-    node: &Node,
-    content: &[u8],
-    push: impl Fn(&mut Batch, &[u8]),
-) -> Result<Batch, ApiError> {
-    let mut batch = Batch::with_capacity(content.len() + RECORD_BYTES);
+/// Counts the lines. One line that is too long refuses the whole request.
+fn measure_lines(node: &Node, content: &[u8]) -> Result<Size, ApiError> {
+    let mut messages = 0;
     for line in split_mpub_lines(content) {
         if line.len() as u64 > node.options.max_msg_size {
             return Err(MSG_TOO_BIG);
         }
-        push(&mut batch, line);
+        messages += 1;
     }
-    Ok(batch)
+    Ok(Size { messages, bytes: content.len() })
 }
 
 /// The parameters `key` and `id`.

@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use grapevine_http::{ApiError, Outcome, Presence, Query, read_body};
+use grapevine_http::{ApiError, Outcome, Presence, Query, content_length, read_body};
 use grapevine_net::{Answer, HttpError};
 use grapevine_protocol::PublishFailure;
 use http::StatusCode;
@@ -25,7 +25,7 @@ use crate::gateway::lookups::IfLate;
 use crate::gateway::relay::ATTEMPTS_MAX;
 use crate::gateway::{ANSWER_TIME_MAX, Gateway, NODE_TIMEOUT, WAIT_MAX};
 use crate::http::message::{self, Failure, NODE_UNREACHABLE, secret_of};
-use crate::http::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, QUEUE_FULL};
+use crate::http::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, MSG_TOO_BIG, QUEUE_FULL};
 use crate::lookup::watch::go_duration;
 
 /// No node with `/message/*` is known, only stock ones.
@@ -50,9 +50,19 @@ pub(super) async fn pass_on(
     let GatewayBackend { gateway, node, .. } = &state.backend;
     let (parts, mut body) = request.into_parts();
     let options = gateway.options();
-    let bytes_max = options.max_body_size.max(options.max_msg_size);
+    let is_single = parts.uri.path() == "/pub";
+    let bytes_max = match node {
+        Some(_) if is_single => options.max_msg_size,
+        Some(_) => options.max_body_size,
+        // The nodes behind a standalone gateway may allow larger messages than it does.
+        None => options.max_body_size.max(options.max_msg_size),
+    };
+    let too_big = if is_single { MSG_TOO_BIG } else { BODY_TOO_BIG };
+    if content_length(&body).is_some_and(|length| length > bytes_max) {
+        return publish::answer(Err(too_big), body).await;
+    }
     let Ok(bytes) = read_body(&mut body, bytes_max.try_into().unwrap_or(usize::MAX)).await else {
-        return publish::answer(Err(BODY_TOO_BIG), body).await;
+        return publish::answer(Err(too_big), body).await;
     };
     let mut refusal = NEEDS_LOOKUP;
     if let Some(node) = node {
