@@ -1,9 +1,13 @@
 //! Access control: the permission that each route needs, and the guard that checks it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::response::Response;
 use http::request::Parts;
+
+/// The time that a client gets to show who it is, at a port that requires TLS or a secret.
+pub const AUTH_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The permission that a request needs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -3,6 +3,9 @@
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
+use tokio::time::timeout;
+
+use crate::access::AUTH_TIME_MAX;
 
 /// Most bytes of an unwanted body that are read to keep the connection open.
 ///
@@ -73,6 +76,16 @@ pub async fn discard(body: &mut Body) -> bool {
         }
     }
     true
+}
+
+/// Discards a body that no handler reads. At a guarded port its sender may be anybody, and so gets
+/// little time for it.
+pub(crate) async fn skip(body: &mut Body, is_guarded: bool) -> bool {
+    if is_guarded {
+        timeout(AUTH_TIME_MAX, discard(body)).await.unwrap_or(false)
+    } else {
+        discard(body).await
+    }
 }
 
 #[cfg(test)]

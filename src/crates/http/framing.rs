@@ -17,6 +17,10 @@ use crate::target::normal_target;
 /// More than [`HEADER_LINES_MAX`] header lines are 431 too; Go counts bytes only.
 pub const HEADER_BYTES_MAX: usize = 1 << 20;
 
+/// The most bytes of an unfinished head at a port that requires TLS or a secret. Its sender is not
+/// known yet.
+pub(crate) const GUARDED_HEADER_BYTES_MAX: usize = 80 << 10;
+
 /// Most header lines of a request, which is hyper's limit.
 pub(crate) const HEADER_LINES_MAX: usize = 100;
 
@@ -83,7 +87,12 @@ impl Framing {
 
     /// The refusal if the connection ends after `rest`, in the middle of a head.
     pub(crate) fn end(&self, rest: &[u8]) -> Option<Refusal> {
-        (self.next == Next::Head && !rest.is_empty()).then_some(Refusal::NotHttp)
+        self.is_in_head(rest).then_some(Refusal::NotHttp)
+    }
+
+    /// Whether `rest`, which is not settled yet, is the beginning of a head.
+    pub(crate) fn is_in_head(&self, rest: &[u8]) -> bool {
+        self.next == Next::Head && !rest.is_empty()
     }
 
     fn head(&mut self, bytes: &[u8]) -> Result<Front, Refusal> {

@@ -28,7 +28,7 @@ mod serve;
 mod target;
 mod tls_requirement;
 
-pub use access::{Guard, Identity, Need};
+pub use access::{AUTH_TIME_MAX, Guard, Identity, Need};
 pub use answer::{ApiError, Outcome, empty, json, plain, text, v1_json_text};
 pub use body::{BodyError, UNREAD_BODY_BYTES_MAX, content_length, discard, read_body};
 pub use events::{EVENT_STREAM, Events};

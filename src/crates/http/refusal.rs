@@ -3,7 +3,9 @@
 //! hyper would send an empty 400. NSQ's servers send a text, for go-nsq and for operators who mix
 //! up ports. Source: `conn.serve`, net/http/server.go.
 
-use crate::framing::{HEADER_BYTES_MAX, HEADER_LINES_MAX, TARGET_BYTES_MAX};
+use crate::framing::{
+    GUARDED_HEADER_BYTES_MAX, HEADER_BYTES_MAX, HEADER_LINES_MAX, TARGET_BYTES_MAX,
+};
 
 /// Why the server ends a connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -20,6 +22,9 @@ pub(crate) enum Refusal {
     /// More header lines or bytes than allowed.
     #[error("431 Request Header Fields Too Large")]
     HeadTooLong,
+    /// More header bytes than a port that requires TLS or a secret allows.
+    #[error("431 Request Header Fields Too Large")]
+    GuardedHeadTooLong,
     /// The body has a transfer coding other than chunked, such as gzip.
     #[error("Unsupported transfer encoding: only chunked is accepted")]
     UnknownCoding,
@@ -34,7 +39,7 @@ impl Refusal {
         let status = match self {
             Self::NotHttp | Self::Ambiguous(_) => "400 Bad Request",
             Self::TargetTooLong => "414 URI Too Long",
-            Self::HeadTooLong => "431 Request Header Fields Too Large",
+            Self::HeadTooLong | Self::GuardedHeadTooLong => "431 Request Header Fields Too Large",
             Self::UnknownCoding => "501 Not Implemented",
             Self::BrokenBody => return String::new(),
         };
@@ -46,6 +51,9 @@ impl Refusal {
                 "X-Nsq-Reason: the headers may have {HEADER_LINES_MAX} lines and \
                  {HEADER_BYTES_MAX} bytes\r\n"
             ),
+            Self::GuardedHeadTooLong => {
+                format!("X-Nsq-Reason: the headers may have {GUARDED_HEADER_BYTES_MAX} bytes\r\n")
+            }
             _ => String::new(),
         };
         format!(

@@ -11,8 +11,10 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use tokio::time::{Sleep, sleep, timeout};
 
-use crate::framing::{Framing, Front};
+use crate::access::AUTH_TIME_MAX;
+use crate::framing::{Framing, Front, GUARDED_HEADER_BYTES_MAX};
 use crate::refusal::Refusal;
 
 /// Bytes per read: enough for the head of a request, and often for all of it.
@@ -35,18 +37,38 @@ pub(crate) struct Requests<IO> {
     settled: u64,
     framing: Framing,
     refusal: Option<Refusal>,
+    /// Whether the port requires TLS or a secret.
+    is_guarded: bool,
+    /// When an unfinished head must be complete, at a guarded port.
+    head_deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl<IO: AsyncRead + Unpin> Requests<IO> {
     pub(crate) fn new(io: IO) -> Self {
         let held = BytesMut::new();
         let head = Bytes::new();
-        Self { io, held, head, settled: 0, framing: Framing::default(), refusal: None }
+        Self {
+            io,
+            held,
+            head,
+            settled: 0,
+            framing: Framing::default(),
+            refusal: None,
+            is_guarded: false,
+            head_deadline: None,
+        }
+    }
+
+    /// Limits the size and the time of each head, because its sender is not known before its end.
+    pub(crate) fn guarded(io: IO) -> Self {
+        Self { is_guarded: true, ..Self::new(io) }
     }
 
     /// Waits for the first request, invalid bytes or the end.
     pub(crate) async fn begun(&mut self) -> io::Result<()> {
-        poll_fn(|context| self.poll_settled(context)).await
+        let is_guarded = self.is_guarded;
+        let begun = poll_fn(|context| self.poll_settled(context));
+        if is_guarded { timeout(AUTH_TIME_MAX, begun).await? } else { begun.await }
     }
 
     /// The refusal that ended reading, if there was one.
@@ -89,6 +111,19 @@ impl<IO: AsyncRead + Unpin> Requests<IO> {
             let found = self.framing.next(&self.held);
             let is_unclear = found == Ok(Front::Unclear);
             self.apply_framing(found);
+            if !is_unclear {
+                self.head_deadline = None;
+            } else if self.is_guarded && self.framing.is_in_head(&self.held) {
+                if self.held.len() > GUARDED_HEADER_BYTES_MAX {
+                    self.refusal = Some(Refusal::GuardedHeadTooLong);
+                    break;
+                }
+                let deadline =
+                    self.head_deadline.get_or_insert_with(|| Box::pin(sleep(AUTH_TIME_MAX)));
+                if deadline.as_mut().poll(context).is_ready() {
+                    return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+                }
+            }
             if is_unclear && ready!(self.poll_fill(context))? == 0 {
                 self.refusal = self.framing.end(&self.held);
                 break;

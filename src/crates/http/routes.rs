@@ -23,7 +23,7 @@ use tracing::error;
 
 use crate::access::{Guard, Need};
 use crate::answer::{ApiError, plain};
-use crate::body::discard;
+use crate::body::skip;
 use crate::compression::compress;
 use crate::gate::{Gate, not_ready};
 use crate::journal::Line;
@@ -357,8 +357,8 @@ impl Api {
         let mut line = Line::of(&verdict, self.tls.is_some(), &request);
         let (mut parts, mut body) = request.into_parts();
         let reads_body = matches!(verdict, Verdict::Found(route) if route.reads_body);
-        let mut keeps =
-            reads_body || (!parts.headers.contains_key(EXPECT) && discard(&mut body).await);
+        let mut keeps = reads_body
+            || (!parts.headers.contains_key(EXPECT) && skip(&mut body, self.is_guarded()).await);
 
         let mut response = match verdict {
             Verdict::Found(route) => {
@@ -369,7 +369,7 @@ impl Api {
                 match refusal {
                     Some(refusal) => {
                         let is_waiting = parts.headers.contains_key(EXPECT);
-                        keeps = keeps && !is_waiting && discard(&mut body).await;
+                        keeps = keeps && !is_waiting && skip(&mut body, self.is_guarded()).await;
                         refusal
                     }
                     None => self.run(Request::from_parts(parts, body)).await,
@@ -398,6 +398,11 @@ impl Api {
         lead_below(&prefix, &mut response);
         line.write(response.status(), remote);
         response
+    }
+
+    /// Whether requests need TLS or a secret.
+    pub(crate) const fn is_guarded(&self) -> bool {
+        self.guard.is_some() || self.tls.is_some()
     }
 
     /// Whether a request is answered without TLS where that is required.

@@ -32,7 +32,7 @@ const LINGER: Duration = Duration::from_millis(500);
 /// Serves `api` on `io` until the other side closes it. When `stop` resolves, only the current
 /// request is still answered.
 ///
-/// There is no read timeout, as in NSQ: clients keep connections open for days.
+/// There is no timeout between two requests, as in NSQ: clients keep connections open for days.
 ///
 /// # Errors
 ///
@@ -47,7 +47,7 @@ where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
     let mut stop = pin!(stop);
-    let mut requests = Requests::new(io);
+    let mut requests = if api.is_guarded() { Requests::guarded(io) } else { Requests::new(io) };
     tokio::select! {
         biased; // a request that has come is still answered
         begun = requests.begun() => begun?,
