@@ -120,6 +120,25 @@ groups:
           summary: "{{ $labels.instance }} cannot store messages"
           description: "`grapevine status` says why: {{ $labels.kind }}."
 
+      - alert: GrapevineCertificateExpires
+        expr: grapevine_troubles{kind="certificate"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The certificate of {{ $labels.instance }} or its CA must be renewed
+          description: "`grapevine status` and the log say which one, and when it expires."
+
+      # Scrapes fail once the certificate has expired, so this takes the last value of each current target.
+      - alert: GrapevineCertificateExpired
+        expr: last_over_time(grapevine_certificate_expiry_timestamp_seconds[1d]) < time() and on (job, instance) up
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The certificate of {{ $labels.instance }} or its CA has expired
+          description: Clients cannot connect. Replace the files; nodes reload them without a restart.
+
       - alert: GrapevineSeedsFail
         expr: grapevine_troubles{kind=~"seeds|wrong_key|gave_up"}
         for: 5m

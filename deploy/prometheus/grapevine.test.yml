@@ -257,3 +257,32 @@ tests:
             exp_annotations:
               summary: a is not ready for publishers
               description: GET /health/ready on the node gives the reason.
+
+  - name: a certificate expires after ten minutes, and then the scrapes fail
+    interval: 1m
+    input_series:
+      - series: grapevine_troubles{instance="a", kind="certificate"}
+        values: 1x10 stale
+      - series: grapevine_certificate_expiry_timestamp_seconds{instance="a", of="certificate"}
+        values: 600x10 stale
+      - series: grapevine_certificate_expiry_timestamp_seconds{instance="removed", of="certificate"}
+        values: 600 stale
+      - series: up{instance="a"}
+        values: 1x10 0x20
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GrapevineCertificateExpires
+        exp_alerts:
+          - exp_labels: { instance: a, kind: certificate, severity: warning }
+            exp_annotations:
+              summary: The certificate of a or its CA must be renewed
+              description: "`grapevine status` and the log say which one, and when it expires."
+      - eval_time: 9m
+        alertname: GrapevineCertificateExpired
+      - eval_time: 25m
+        alertname: GrapevineCertificateExpired
+        exp_alerts:
+          - exp_labels: { instance: a, of: certificate, severity: critical }
+            exp_annotations:
+              summary: The certificate of a or its CA has expired
+              description: Clients cannot connect. Replace the files; nodes reload them without a restart.

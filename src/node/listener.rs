@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 
 use grapevine_clock::Clock;
 use grapevine_config::Address;
+use grapevine_http::AUTH_TIME_MAX;
 use grapevine_net::sockets;
 use grapevine_net::task::Tasks;
 use grapevine_protocol::{ClientError, ClientSettings, frame};
@@ -215,6 +216,7 @@ pub(super) async fn welcome(
                 return;
             }
         }
+        () = tokio::time::sleep(AUTH_TIME_MAX), if port.options.is_guarded() => return,
         _ = stop.wait_for(|stop| *stop) => return,
     }
     if magic != *MAGIC_V2 {

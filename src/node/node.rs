@@ -7,6 +7,7 @@ use grapevine_auth::http_auth::HttpAuth;
 use grapevine_clock::unix_seconds;
 use grapevine_config::Options;
 use grapevine_net::sockets::host_port;
+use grapevine_net::tls::TlsFiles;
 use grapevine_storage::BackupFiles;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -42,6 +43,7 @@ pub struct Node {
     pub lookup_http_port: Option<u16>,
     /// Checks HTTP requests; `None`: all requests are allowed.
     pub(crate) http_auth: Option<Arc<HttpAuth>>,
+    pub(crate) tls_files: TlsFiles,
     /// Reaches the other nodes for clients.
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) forwarder: Arc<Forwarder>,
@@ -71,6 +73,7 @@ impl Node {
             https_port: None,
             lookup_http_port: None,
             http_auth: None,
+            tls_files: TlsFiles::default(),
             gateway: Gateway::of_node(&options, tls, &registry, &forwarder, Arc::clone(&handles)),
             forwarder,
             drain: Arc::new(Drain::new(&registry)),

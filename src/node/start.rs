@@ -23,7 +23,6 @@ use grapevine_net::task::{self, Tasks};
 use grapevine_process::systemd;
 use grapevine_protocol::VERSION;
 use grapevine_storage::DataPath;
-use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
@@ -36,7 +35,7 @@ use super::listener::{self, Listener, Port};
 use super::lookup::tcp;
 use super::registry::Registry;
 use super::tcp::auth::Authenticator;
-use super::tcp::upgrade::Tls;
+use super::tcp::upgrade::{ServerTls, Tls};
 use super::{forward, http, replication};
 use crate::background::{checkpointer, dead_letters, disk_watch};
 use crate::backup;
@@ -90,6 +89,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
         https_port: port(&listeners.https),
         lookup_http_port: port(&listeners.lookup_http),
         http_auth: http_auth(&options, auth.as_deref()),
+        tls_files: tls.files().clone(),
         ..Node::new(Arc::clone(&registry), Arc::clone(&options), &tls.peer)
     });
     node.drain.resume().map_err(StartError::Load)?;
@@ -240,7 +240,7 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
 fn serve_http(
     node: &Arc<Node>,
     listeners: &mut Listeners,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Arc<ServerTls>>,
     stopped: &watch::Receiver<bool>,
     tasks: &mut Tasks<()>,
 ) {
@@ -264,7 +264,7 @@ fn serve_http(
 fn serve(
     node: &Arc<Node>,
     listeners: Listeners,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Arc<ServerTls>>,
     auth: Option<Arc<Authenticator>>,
     stopped: &watch::Receiver<bool>,
     tasks: &mut Tasks<()>,
@@ -287,7 +287,12 @@ fn serve(
     tasks.spawn(tunnel::accept(Arc::clone(&node.gateway), stopped.clone()));
     let gateway = Arc::clone(&node.gateway);
     let auth = node.http_auth.clone();
-    let backend = GatewayBackend { gateway, node: Some(Arc::clone(node)), auth };
+    let backend = GatewayBackend {
+        gateway,
+        node: Some(Arc::clone(node)),
+        auth,
+        tls_files: node.tls_files.clone(),
+    };
     listeners.gateway.serve(backend, session, stopped, tasks);
     if let Some(listener) = listeners.lookup_tcp {
         info!(address = listener.address(), "lookup TCP: listening");

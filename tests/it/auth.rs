@@ -10,8 +10,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::{
-    AuthServer, Certificates, Frame, Nsqd, Port, RawClient, eventually, eventually_ok,
-    is_reference, refusal, socket_folder,
+    AuthServer, Certificates, Frame, GATEWAY_PORTS, Nsqd, Port, RawClient, connect, eventually,
+    eventually_ok, gateway_address, is_reference, refusal, request, socket_folder,
 };
 
 fn asks(address: &str) -> String {
@@ -323,8 +323,7 @@ fn the_auth_file_lets_clients_in_and_a_change_counts_while_they_are_connected() 
     let denied = until_refused(&mut publisher, "PUB a", b"x");
     assert_eq!(denied, "E_UNAUTHORIZED AUTH failed for PUB on \"a\" \"\"");
     known(&node, "carol").publish("c", b"x");
-    alice.command("RDY 1", None);
-    assert_eq!(alice.take(), "x", "who is subscribed stays so");
+    alice.expect_fatal("E_UNAUTHORIZED AUTH failed for SUB on \"a\" \"c\"");
 
     let log = node.log();
     assert_eq!(log.matches("ERROR: the changed auth file is invalid").count(), 1, "{log}");
@@ -372,4 +371,93 @@ fn a_node_that_could_not_let_anybody_in_does_not_start_and_says_why() {
     assert!(line.contains("--auth-http-address \"ftp://auth.example\" is neither"), "{line}");
     let line = refusal(&[&asks("https://auth.example"), "-tls-root-ca-file=/no/such.pem"]);
     assert!(line.contains("--tls-root-ca-file \"/no/such.pem\""), "{line}");
+}
+
+#[test]
+fn a_removed_secret_ends_its_subscriptions_and_no_others() {
+    if is_reference() {
+        return;
+    }
+    let file = AuthFile::new(&(entry("alice", ".*") + &entry("bob", ".*")));
+    let node = Nsqd::start(&[&file.flag(), GATEWAY_PORTS[0]]);
+    let subscribed = |address: &str, secret| {
+        let mut client = RawClient::v2(address);
+        authenticate(&mut client, secret);
+        client.command("SUB t c", None);
+        client.expect_ok();
+        client
+    };
+    let removed = [node.tcp(), gateway_address(&node, "TCP")].map(|at| subscribed(&at, "alice"));
+    let mut bob = subscribed(&node.tcp(), "bob");
+    file.replace(&entry("bob", ".*"));
+    for mut client in removed {
+        client.expect_fatal("E_AUTH_FAILED AUTH failed");
+    }
+    node.post_ok("/pub?topic=t", b"x");
+    bob.command("RDY 1", None);
+    assert_eq!(bob.take(), "x");
+}
+
+#[test]
+fn a_take_that_waits_gets_no_message_once_its_secret_is_removed() {
+    if is_reference() {
+        return;
+    }
+    let others = entry("bob", ".*") + "[everyone]\nhttp = ['read', 'publish']\n";
+    let file = AuthFile::new(&(entry("alice", ".*") + &others));
+    let node = Nsqd::start(&[&file.flag(), "-http-auth"]);
+    let address = node.http();
+    let path = "/message/take?topic=t&channel=workers&wait=20s";
+    let alice = ["Authorization: Bearer alice"];
+    let take = std::thread::spawn(move || request(&address, "POST", path, &alice, b""));
+    eventually("the take waits", || node.get("/stats").text().contains("workers"));
+    file.replace(&others);
+    eventually("the secret is gone", || {
+        let answer = request(&node.http(), "POST", "/message/finish", &alice, b"");
+        answer.expect("an answer").status == 401
+    });
+    node.post_ok("/pub?topic=t", b"private");
+    let answer = take.join().expect("no panic").expect("an answer").text();
+    assert!(!answer.contains("private"), "{answer}");
+}
+
+#[test]
+fn a_client_that_has_not_authenticated_gets_little_memory_and_time() {
+    if is_reference() {
+        return;
+    }
+    let file = AuthFile::new(&entry("alice", ".*"));
+    let node = Nsqd::start(&[&file.flag(), "-http-auth"]);
+    let mut alice = known(&node, "alice");
+    for (line, error) in [
+        ("IDENTIFY\n", "E_BAD_BODY command too big before authentication 100013 > 65536"),
+        ("PUB t\n", "E_AUTH_FIRST AUTH required before PUB"),
+    ] {
+        let mut client = node.client();
+        client.send(&[line.as_bytes(), &100_000_u32.to_be_bytes()].concat());
+        client.expect_fatal(error);
+    }
+    let long = format!("X: {}", "x".repeat(100_000));
+    assert_eq!(
+        request(&node.http(), "GET", "/ping", &[&long], b"").expect("an answer").status,
+        431
+    );
+
+    let mut idle = node.client();
+    let unfinished = [
+        (node.tcp(), ""),
+        (node.http(), ""),
+        (node.http(), "GET /ping HTTP/1.1\r\n\r\nGET /ping HTTP/1.1\r\nX:"),
+        (node.http(), "POST /pub?topic=t HTTP/1.1\r\nContent-Length: 9\r\n\r\n"),
+    ];
+    let streams = unfinished.map(|(address, text)| {
+        let mut stream = connect(&address).expect("it listens");
+        stream.write_all(text.as_bytes()).expect("it reads");
+        stream
+    });
+    idle.expect_fatal("E_AUTH_FIRST AUTH required within 10s");
+    for mut stream in streams {
+        stream.read_to_end(&mut Vec::new()).expect("the node closes it");
+    }
+    alice.publish("t", &vec![0; 500_000]);
 }

@@ -11,7 +11,7 @@ use grapevine_config::{
     Basics, Live, SecretFlag, ServerOptions, auth_file_without_effect, flag_or_variable, go_flags,
     is_host_port, one_kind, validate_http_auth,
 };
-use grapevine_net::tls::{self, CaCertificates, Identity, PemFile, Trusted, Versions};
+use grapevine_net::tls::{self, CaCertificates, Identity, PemFile, TlsFiles, Trusted, Versions};
 use http::HeaderName;
 use rustls::ClientConfig;
 
@@ -109,9 +109,9 @@ pub struct NsqadminOptions {
     /// How nodes and others are believed; `None`: as the system does.
     #[arg(skip)]
     pub(super) tls: Option<Arc<ClientConfig>>,
-    /// The certificate that `tls` shows.
+    /// The files that `tls` is made of.
     #[arg(skip)]
-    pub(super) identity: Option<Identity>,
+    pub(super) tls_files: TlsFiles,
     /// The level of the log.
     #[arg(skip)]
     pub(super) live: Arc<Live>,
@@ -205,7 +205,11 @@ impl NsqadminOptions {
             (false, None) if identity.is_none() => return Ok(None),
             (false, None) => Trusted::BySystem,
         };
-        self.identity.clone_from(&identity);
+        let cas = match &trusted {
+            Trusted::By(cas) => Some(cas.clone()),
+            Trusted::All | Trusted::BySystem => None,
+        };
+        self.tls_files = TlsFiles::new(identity.clone(), cas);
         tls::client(trusted, identity, Versions::Both).map(Some)
     }
 

@@ -74,8 +74,9 @@ struct Admin {
     callers: Callers,
 }
 
-/// Reads the file of `-auth-file`, for `-check-config`.
+/// Checks the certificates and the file of `-auth-file`, for `-check-config`.
 pub fn check_files(options: &NsqadminOptions) -> Result<(), String> {
+    options.tls_files.check()?;
     if options.http_auth { AuthFile::open(&options.auth_file).map(drop) } else { Ok(()) }
 }
 
@@ -89,9 +90,7 @@ pub async fn serve(
     let address = sockets::resolve_own(&options.http_address).await;
     let listener = address.and_then(sockets::listen).map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?.to_string();
-    if let Some(identity) = options.identity.clone() {
-        task::spawn(identity.watch());
-    }
+    task::spawn(options.tls_files.clone().watch(|| ()));
     let auth = http_auth(&options)?;
     let base = options.base_path.clone();
     let api = with_login(routes(Arc::new(Admin::new(options)?)), auth.as_ref(), &base);

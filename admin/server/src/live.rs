@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use grapevine_admin::pages::Frame;
+use grapevine_auth::http_auth::Visitor;
 use grapevine_http::{Events, Presence, plain};
 use grapevine_net::task;
 use http::StatusCode;
@@ -59,7 +60,9 @@ pub(super) fn stream(visit: Visit, subject: Subject, client: Presence) -> Respon
 async fn serve(visit: Visit, subject: Subject, events: Events, _place: OwnedSemaphorePermit) {
     let until = Instant::now() + STREAM_MAX;
     let mut shown = String::new();
-    while Instant::now() < until {
+    // After a change of the auth file, the browser must ask again too.
+    while Instant::now() < until && !visit.caller.visitor.as_ref().is_some_and(Visitor::is_outdated)
+    {
         let (poll, frame) = tokio::select! {
             seen = visit.poll(&subject) => seen,
             () = events.gone() => return,

@@ -33,6 +33,9 @@ impl Kind {
                 "Start the named node, or check its disk and network."
             }
             Self::GaveUp => "To get its messages, remove its node.id and gossip.*, and start it.",
+            Self::Certificate | Self::CertificateInvalid => {
+                "Renew the certificate, or replace the CA. Nodes reload both without a restart."
+            }
             Self::WrongKey => "Give that node the key file of this cluster.",
             Self::Network | Self::Link => {
                 "Open the ports between all nodes, and check their addresses."

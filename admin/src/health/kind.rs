@@ -50,6 +50,7 @@ kinds! {
     Down "down" Error "down";
     NoAnswer "no_answer" Error "no answer";
     Stopped "stopped" Error "stopped with messages";
+    CertificateInvalid "certificate_invalid" Error "invalid certificate";
     Seeds "seeds" Error "seed failure";
     Storage "storage" Error "storage failure";
     DiskBound "disk_bound" Error "at -max-disk-bytes";
@@ -59,6 +60,7 @@ kinds! {
     Full "full" Error "full";
     WrongKey "wrong_key" Warning "wrong gossip key";
     GaveUp "gave_up" Warning "a copy gave up";
+    Certificate "certificate" Warning "certificate needs renewal";
     Network "network" Warning "network problem";
     Link "link" Warning "link problem";
     Crashes "crashes" Warning "keeps crashing";

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use grapevine_config::{FileStamp, read_text};
 use grapevine_net::task;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info};
 
@@ -25,6 +26,7 @@ pub struct AuthFile {
     clients: ArcSwap<AuthClients>,
     /// Increases after every change of `clients`.
     generation: AtomicU64,
+    reloaded: Notify,
     /// Metadata at the last check; `None` if there was no readable file.
     seen: Mutex<Option<FileStamp>>,
 }
@@ -44,6 +46,7 @@ impl AuthFile {
             path,
             clients: ArcSwap::from_pointee(clients),
             generation: AtomicU64::new(0),
+            reloaded: Notify::new(),
             seen: Mutex::new(seen),
         })
     }
@@ -66,6 +69,15 @@ impl AuthFile {
     /// Changes whenever the clients change.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
+    }
+
+    /// Returns once the file has another generation than `seen`.
+    pub async fn changed(&self, seen: u64) {
+        // This comes before the comparison, so that a reload between the two is not missed.
+        let reloaded = self.reloaded.notified();
+        if self.generation() == seen {
+            reloaded.await;
+        }
     }
 
     /// Number of clients.
@@ -108,6 +120,7 @@ impl AuthFile {
                 info!(%path, clients = clients.len(), "auth file reloaded");
                 self.clients.store(Arc::new(clients));
                 self.generation.fetch_add(1, Ordering::Release);
+                self.reloaded.notify_waiters();
             }
             Err(error) => {
                 error!(

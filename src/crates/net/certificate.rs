@@ -17,6 +17,7 @@
 use std::cmp::Ordering;
 
 use jiff::Timestamp;
+use jiff::civil::DateTime;
 use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
 
 const BOOLEAN: u8 = 0x01;
@@ -220,6 +221,13 @@ impl<'a> Certificate<'a> {
             now if now > end => Ordering::Greater,
             _ => Ordering::Equal,
         })
+    }
+
+    /// The first and the last second of its validity, in UTC. `None` if they cannot be read.
+    pub(super) fn dates(&self) -> Option<(DateTime, DateTime)> {
+        let date = |time| DateTime::strptime("%Y%m%d%H%M%SZ", digits(&time)?).ok();
+        let mut times = Values(self.validity);
+        Some((date(times.next()?)?, date(times.next()?)?))
     }
 
     pub(super) fn is_valid_at(&self, now: UnixTime) -> bool {

@@ -2,22 +2,27 @@
 //!
 //! TLS 1.2 and 1.3 are supported. Older versions are broken, and rustls does not have them.
 
+mod expiry;
+mod files;
+mod sessions;
+
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::RwLock;
-use rustls::client::ResolvesClientCert;
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion};
-use tracing::{info, warn};
 
+pub use self::expiry::{CertificateFile, CertificateTrouble, Expiry};
+pub use self::files::{TlsFiles, check_pem_file};
+use self::sessions::Sessions;
 use super::certificate::Certificate;
+use super::pem;
 use super::trust::{ClientVerifier, ServerVerifier, Trust};
-use super::{pem, task};
 
 /// Keys that `ring` signs with.
 const USABLE_KEYS: &str = "RSA of 2048 to 4096 bits, ECDSA on P-256 or P-384, Ed25519";
@@ -38,9 +43,15 @@ pub struct PemFile<'a> {
     pub path: &'a str,
 }
 
-/// Trusted certificates, which may sign others.
+/// Trusted certificates, which may sign others. Clones share a reload.
 #[derive(Clone, Debug)]
-pub struct CaCertificates(Vec<CertificateDer<'static>>);
+pub struct CaCertificates {
+    current: Arc<RwLock<Trust>>,
+    /// How often `current` has changed.
+    reloads: Arc<AtomicU64>,
+    flag: String,
+    path: String,
+}
 
 impl CaCertificates {
     /// Reads a file of certificates.
@@ -49,12 +60,17 @@ impl CaCertificates {
     ///
     /// One line that names flag and file: it cannot be read, or none of its certificates can.
     pub fn read(file: PemFile<'_>) -> Result<Self, String> {
-        pem::certificates(file.flag, file.path).map(Self)
+        let certificates = pem::certificates(file.flag, file.path)?;
+        let algorithms = provider().signature_verification_algorithms;
+        let current = Arc::new(RwLock::new(Trust { certificates, algorithms }));
+        Ok(Self {
+            current,
+            reloads: Arc::default(),
+            flag: file.flag.to_owned(),
+            path: file.path.to_owned(),
+        })
     }
 }
-
-/// Time between two polls of the files of an [`Identity`].
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A certificate and its key, which identify a program to others. Clones share a renewal.
 #[derive(Clone, Debug)]
@@ -78,33 +94,7 @@ impl Identity {
 
     /// Reads the files again whenever they change, for ever. Open connections are not affected.
     pub async fn watch(self) {
-        let mut seen = None;
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let identity = self.clone();
-            let Ok(now) = task::blocking(move || identity.reload(seen)).await else { return };
-            seen = Some(now);
-        }
-    }
-
-    /// Takes a renewed pair. A bad one changes nothing: the second file may be about to follow.
-    fn reload(&self, seen: Option<Texts>) -> Texts {
-        let texts = self.files.each_ref().map(|(_, path)| pem::text(path).ok());
-        if seen.as_ref() == Some(&texts) {
-            return texts;
-        }
-        let [certificate, key] = self.files.each_ref().map(|(flag, path)| PemFile { flag, path });
-        match Self::parse(certificate, key) {
-            Ok(new) if new.cert == self.current.read().cert => {}
-            Ok(new) => {
-                *self.current.write() = Arc::new(new);
-                info!(path = certificate.path, "certificate reloaded");
-            }
-            Err(error) => {
-                warn!(%error, "the changed certificate is invalid; the previous one stays in use")
-            }
-        }
-        texts
+        TlsFiles::new(Some(self), None).watch(|| ()).await;
     }
 
     fn parse(certificate: PemFile<'_>, key: PemFile<'_>) -> Result<CertifiedKey, String> {
@@ -126,9 +116,6 @@ impl Identity {
         }
     }
 }
-
-/// The content of an identity's two files; `None` for one that cannot be read.
-type Texts = [Option<String>; 2];
 
 impl ResolvesServerCert for Identity {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
@@ -207,23 +194,26 @@ pub fn client(
         .map_err(|error| error.to_string())?
         .dangerous();
     // The system's certificates may be invalid or missing. Then connecting fails, not this call.
-    let certificates = match trusted {
-        Trusted::BySystem => Some(rustls_native_certs::load_native_certs().certs),
-        Trusted::By(CaCertificates(certificates)) => Some(certificates),
-        Trusted::All => None,
-    };
-    let verifier = match certificates {
-        Some(certificates) => ServerVerifier::trusting(Trust { certificates, algorithms }),
-        None => ServerVerifier::any(algorithms),
+    let verifier = match &trusted {
+        Trusted::BySystem => {
+            let certificates = rustls_native_certs::load_native_certs().certs;
+            ServerVerifier::trusting(Arc::new(RwLock::new(Trust { certificates, algorithms })))
+        }
+        Trusted::By(cas) => ServerVerifier::trusting(Arc::clone(&cas.current)),
+        Trusted::All => ServerVerifier::any(algorithms),
     };
     let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
-    Ok(Arc::new(match identity {
+    let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(Arc::new(identity)),
         None => builder.with_no_client_auth(),
-    }))
+    };
+    if let Trusted::By(cas) = trusted {
+        config.resumption = Resumption::store(Arc::new(Sessions::new(cas.reloads)));
+    }
+    Ok(Arc::new(config))
 }
 
-/// Creates the settings of a TLS server.
+/// Creates the settings of a TLS server. They keep the CAs that `admitted` has now.
 ///
 /// # Errors
 ///
@@ -241,9 +231,7 @@ pub fn server(
     let verifier = match admitted {
         Admitted::All => None,
         Admitted::WithCertificate => Some(ClientVerifier::any(algorithms)),
-        Admitted::By(CaCertificates(certificates)) => {
-            Some(ClientVerifier::trusting(Trust { certificates, algorithms }))
-        }
+        Admitted::By(cas) => Some(ClientVerifier::trusting(cas.current.read().clone())),
     };
     let builder = match verifier {
         Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),

@@ -6,6 +6,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
@@ -50,10 +51,10 @@ macro_rules! verify_signatures {
 }
 
 /// The most certificates between the one shown and its CA.
-const INTERMEDIATES_MAX: u8 = 6;
+pub(super) const INTERMEDIATES_MAX: u8 = 6;
 
 /// Certificates that are trusted, together with those that they signed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Trust {
     pub(super) certificates: Vec<CertificateDer<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -63,7 +64,7 @@ impl Trust {
     /// Verifies that `shown` is trusted.
     ///
     /// Source: `Verify`, crypto/x509/verify.go, Go 1.26.
-    fn verify(
+    pub(super) fn verify(
         &self,
         shown: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -183,7 +184,7 @@ fn refused(error: webpki::Error) -> Error {
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     /// `None`: every certificate is trusted.
-    trust: Option<Trust>,
+    trust: Option<Arc<RwLock<Trust>>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -194,8 +195,9 @@ impl ServerVerifier {
     }
 
     /// Accepts certificates that `trust` verifies and that have the right name.
-    pub(super) const fn trusting(trust: Trust) -> Self {
-        Self { algorithms: trust.algorithms, trust: Some(trust) }
+    pub(super) fn trusting(trust: Arc<RwLock<Trust>>) -> Self {
+        let algorithms = trust.read().algorithms;
+        Self { algorithms, trust: Some(trust) }
     }
 }
 
@@ -209,7 +211,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(trust) = &self.trust {
-            trust.verify(end_entity, intermediates, now, FOR_SERVERS)?;
+            trust.read().verify(end_entity, intermediates, now, FOR_SERVERS)?;
             verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
         }
         Ok(ServerCertVerified::assertion())

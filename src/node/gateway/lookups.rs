@@ -91,9 +91,14 @@ impl Lookups {
     pub(super) async fn tell(&self, path: &str) {
         let mut telling = Tasks::default();
         for lookup in self.all() {
-            let http = self.http.clone();
-            let url = format!("{}{path}", lookup.base());
-            telling.spawn(async move { http.post(&url, &[], Bytes::new()).await.is_ok() });
+            let Self { http, reachability, .. } = self.clone();
+            let base = lookup.base().to_owned();
+            let url = format!("{base}{path}");
+            telling.spawn(async move {
+                let answer = http.post(&url, &[], Bytes::new()).await;
+                // A change may need TLS, and so can fail at a lookup that answers queries.
+                answer.inspect_err(|error| reachability.failed(&base, error)).is_ok()
+            });
         }
         while let Some(Ok(false)) = telling.join_next().await {}
         let _ =

@@ -17,6 +17,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use grapevine_auth::http_auth::HttpAuth;
 use grapevine_http::{Api, ApiError, Outcome, Query, Routes, SingleValued, json, plain};
+use grapevine_net::tls::TlsFiles;
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{
     ChannelsDocument, InfoDocument, LookupDocument, NodeProducer, NodesDocument, Producer,
@@ -29,7 +30,7 @@ use tokio::sync::{Semaphore, watch};
 use self::address::AskedAddress;
 use self::forward::pass_on;
 use super::reasons::PortReasons;
-use super::{message, status};
+use super::{message, metrics, status};
 use crate::Node;
 use crate::gateway::Gateway;
 use crate::gateway::lookups::IfLate;
@@ -75,6 +76,7 @@ pub(crate) struct GatewayBackend {
     /// `None` in `grapevine gateway`.
     pub(crate) node: Option<Arc<Node>>,
     pub(crate) auth: Option<Arc<HttpAuth>>,
+    pub(crate) tls_files: TlsFiles,
 }
 
 impl GatewayBackend {
@@ -134,6 +136,10 @@ pub(super) fn api(backend: GatewayBackend, tcp_port: u16, http_port: u16, is_tls
     for path in message::PATHS.into_iter().filter(|_| node.is_none()) {
         routes = routes.consume(path, pass_on);
     }
+    let more = match node {
+        Some(node) => message::api(node),
+        None => metrics::of_gateway(backend.tls_files.clone()),
+    };
     let api = routes.with_state(Arc::new(PortState {
         backend,
         tcp_port,
@@ -141,7 +147,7 @@ pub(super) fn api(backend: GatewayBackend, tcp_port: u16, http_port: u16, is_tls
         start_time: grapevine_clock::wall_ns() / 1_000_000_000,
         stats_permits: Semaphore::new(stats::REQUESTS_MAX),
     }));
-    node.into_iter().map(message::api).fold(api, Api::merge).guarded_by(guard).explained_by(reasons)
+    api.merge(more).guarded_by(guard).explained_by(reasons)
 }
 
 impl PortState {

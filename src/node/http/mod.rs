@@ -36,7 +36,6 @@ use grapevine_admin_server::{HostNode, PATH_OF_NODE};
 use grapevine_config::TlsRequired;
 use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, SingleValued, serve_connection};
 use grapevine_net::TLS_HEADER;
-use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -44,7 +43,7 @@ use self::reasons::PortReasons;
 use super::listener::{Listener, stopped};
 use super::lookup::LookupServer;
 use super::tcp::transport::Transport;
-use super::tcp::upgrade;
+use super::tcp::upgrade::{self, ServerTls};
 use crate::handles::{Caller, Handles};
 use crate::node::Node;
 
@@ -58,25 +57,24 @@ const FIRST_BYTE_WAIT_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 enum Encryption {
     None,
-    All(Arc<ServerConfig>),
-    /// Those that begin with a handshake.
-    Optional(Arc<ServerConfig>),
-    /// The same, but the others get this API, which answers only lookups and probes.
-    Demanded(Arc<ServerConfig>, Arc<Api>),
+    All(Arc<ServerTls>),
+    /// Those that begin with a handshake. The others get this API, which answers only lookups and
+    /// probes.
+    Demanded(Arc<ServerTls>, Arc<Api>),
 }
 
 impl Encryption {
     /// The settings for a new connection; `None` if it does not use TLS.
-    async fn of(self, transport: &Transport) -> Option<Arc<ServerConfig>> {
+    async fn of(self, transport: &Transport) -> Option<Arc<ServerTls>> {
         match (self, transport) {
-            (Self::Optional(tls) | Self::Demanded(tls, _), Transport::Tcp(stream)) => {
+            (Self::Demanded(tls, _), Transport::Tcp(stream)) => {
                 let mut first = [0];
                 // The server of plain HTTP deals with a client that is silent or gone.
                 let _ = tokio::time::timeout(FIRST_BYTE_WAIT_MAX, stream.peek(&mut first)).await;
                 (first == [TLS_HANDSHAKE]).then_some(tls)
             }
             (Self::All(tls) | Self::Demanded(tls, _), _) => Some(tls),
-            (Self::None | Self::Optional(_), _) => None,
+            (Self::None, _) => None,
         }
     }
 }
@@ -85,7 +83,7 @@ impl Encryption {
 /// required, each answer without it only names the HTTPS port.
 pub(crate) async fn serve(
     listener: Listener,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Arc<ServerTls>>,
     node: Arc<Node>,
     stop: watch::Receiver<bool>,
 ) {
@@ -97,16 +95,24 @@ pub(crate) async fn serve(
     accept_until(listener, &node.handles, api, tls, stopped(stop.clone()), stop).await;
 }
 
-/// Serves nsqlookupd's API until `stop`. Stock clients cannot use TLS there, so `tls` is optional.
+/// Serves nsqlookupd's API until `stop`. With `tls`, only lookups and probes are answered without
+/// it, because most stock clients cannot use it there.
 pub(crate) async fn serve_lookup(
     listener: Listener,
     server: LookupServer,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Arc<ServerTls>>,
     stop: watch::Receiver<bool>,
 ) {
     let handles = Arc::clone(&server.handles);
-    let api = lookup_api(server, tls.is_some());
-    let tls = tls.map_or(Encryption::None, Encryption::Optional);
+    // A unix socket has no port, and nobody can listen in on it.
+    let (api, tls) = match tls.zip(listener.port()) {
+        None => (lookup_api(server, false), Encryption::None),
+        Some((tls, port)) => {
+            let api = lookup_api(server, true);
+            let plain = api.clone().refusing_plain_http_at_tls_port(port, TLS_HEADER);
+            (api, Encryption::Demanded(tls, Arc::new(plain)))
+        }
+    };
     accept_until(listener, &handles, api, tls, stopped(stop.clone()), stop).await;
 }
 
@@ -116,7 +122,7 @@ pub(super) async fn serve_gateway(
     backend: gateway::GatewayBackend,
     tcp_port: u16,
     handles: Arc<Handles>,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Arc<ServerTls>>,
     stop: watch::Receiver<bool>,
 ) {
     let http_port = listener.port().unwrap_or(0);
@@ -133,7 +139,7 @@ pub(super) async fn serve_gateway(
     accept_until(listener, &handles, api, tls, closing, stop).await;
 }
 
-fn lookup_api(server: LookupServer, offers_tls: bool) -> Api {
+fn lookup_api(server: LookupServer, requires_tls: bool) -> Api {
     let probes = Routes::default()
         .probe("/health/live", status::live)
         .open()
@@ -141,7 +147,7 @@ fn lookup_api(server: LookupServer, offers_tls: bool) -> Api {
         .open()
         .with_state(Arc::clone(&server.startup));
     let metrics = metrics::of_cluster(server.cluster.clone());
-    let api = super::lookup::api::api(Arc::new(server.cluster), offers_tls);
+    let api = super::lookup::api::api(Arc::new(server.cluster), requires_tls);
     let guard = server.http_auth.map(|auth| auth.guard(false));
     let api = api.merge(probes).merge(metrics).explained_by(PortReasons::new(None));
     api.behind(server.startup).guarded_by(guard)

@@ -7,36 +7,32 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use grapevine_http::{
     Api, ApiError, LookupSource, Outcome, Presence, Query, Routes, SingleValued, empty, json, plain,
 };
-use grapevine_net::{MemberAddresses, TLS_HEADER};
+use grapevine_net::MemberAddresses;
 use grapevine_protocol::documents::{
     ChannelsDocument, NodesDocument, TopicsDocument, VersionDocument,
 };
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
-use http::{HeaderMap, StatusCode};
+use http::StatusCode;
 
 use super::watch::{Wait, aged};
-
-/// Without `https_port`, this names the port that was asked, which NAT may have translated.
-const USE_TLS: ApiError = ApiError { status: StatusCode::FORBIDDEN, code: "TLS_REQUIRED" };
 
 /// The state that the handlers share.
 type Source = State<Arc<dyn LookupSource>>;
 
-/// The whole API, as on nsqlookupd's own port. `offers_tls`: the port has TLS too, which clients
-/// that probe for it are to use.
-pub(crate) fn api(source: Arc<dyn LookupSource>, offers_tls: bool) -> Api {
-    let ping = async move |headers: HeaderMap| {
-        if offers_tls && headers.contains_key(TLS_HEADER) {
-            return USE_TLS.into_response();
-        }
-        plain(StatusCode::OK, "OK")
+/// The whole API, as on nsqlookupd's own port.
+pub(crate) fn api(source: Arc<dyn LookupSource>, requires_tls: bool) -> Api {
+    let ping = async || plain(StatusCode::OK, "OK");
+    // nsqlookupd logs each ping, but only a probe is answered without TLS.
+    let routes = if requires_tls {
+        view_routes().probe("/ping", ping)
+    } else {
+        view_routes().get("/ping", ping)
     };
-    view_routes()
-        .get("/ping", ping)
+    routes
         .open()
         .get("/info", async || json(&VersionDocument { version: VERSION.to_owned() }))
         .get("/debug", debug)

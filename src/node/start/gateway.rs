@@ -104,6 +104,7 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let backend = GatewayBackend {
         gateway: Arc::clone(&gateway),
         node: None,
+        tls_files: tls.files().clone(),
         auth: file.map(|file| HttpAuth::new(file, None)),
     };
     let (stop, stopped) = watch::channel(false);

@@ -44,7 +44,13 @@ pub fn key_file(path: &str) -> Result<(), String> {
     check_key_file(path)
 }
 
+/// Checks the file of `-tls-cert` or of `-tls-root-ca-file`.
+pub fn certificate_file(path: &str) -> Result<(), String> {
+    grapevine_net::tls::check_pem_file(path)
+}
+
 fn client_port(options: &Options) -> Result<(), String> {
     let tls = Tls::open(options)?;
+    tls.files().check()?;
     Authenticator::open(options, &tls).map(drop)
 }

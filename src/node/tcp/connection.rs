@@ -88,7 +88,7 @@ impl Connection {
         loop {
             let is_over = self.turn().await?;
             if is_over || self.session.client().wake.is_closed() {
-                return Box::pin(self.answer_forwarded()).await;
+                return Box::pin(self.send_last_answers()).await;
             }
             if self.session.awaits_home() {
                 if failed_read.is_none() {
@@ -96,7 +96,7 @@ impl Connection {
                 }
                 self.has_input = true;
                 if self.timers(clock.moment()).await? {
-                    return Box::pin(self.answer_forwarded()).await;
+                    return Box::pin(self.send_last_answers()).await;
                 }
                 continue;
             }
@@ -190,14 +190,15 @@ impl Connection {
     }
 
     /// Answers the publishes that their home is storing or that await a sync, so that the client of
-    /// a stopping node does not send them again.
-    async fn answer_forwarded(&mut self) -> io::Result<()> {
-        if !self.session.awaits_home() && !self.session.awaits_durability() {
-            return Ok(());
+    /// a stopping node does not send them again. A client that has lost its access is told why.
+    async fn send_last_answers(&mut self) -> io::Result<()> {
+        if self.session.awaits_home() || self.session.awaits_durability() {
+            let (heartbeats, session, _) = self.split();
+            heartbeats.during(pin!(session.answer_earlier())).await;
+            self.flush().await?;
         }
-        let (heartbeats, session, _) = self.split();
-        heartbeats.during(pin!(session.answer_earlier())).await;
-        self.flush().await
+        let has_error = self.session.tell_lost_access();
+        if has_error { self.flush().await } else { Ok(()) }
     }
 
     /// Separates what sends heartbeats from the rest, so that they can go on while the session

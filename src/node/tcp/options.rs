@@ -5,17 +5,40 @@ use std::time::Duration;
 
 use grapevine_config::{Options, TlsRequired};
 use grapevine_protocol::{Limits, ServerSettings};
-use rustls::ServerConfig;
 
 use super::auth::Authenticator;
-use super::session::SessionOptions;
+use super::upgrade::ServerTls;
 
 /// The name of the experiment in `--enable-experiment`.
 const TOPOLOGY_AWARE: &str = "topology-aware-consumption";
 
+/// Limits and settings of every session of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct SessionOptions {
+    /// Sizes and ranges.
+    pub(crate) limits: Limits,
+    /// What IDENTIFY can negotiate.
+    pub(crate) server: ServerSettings,
+    /// The node's zone and region, if topology-aware consumption is on.
+    pub(crate) place: Option<(String, String)>,
+    /// The node's certificate, if it has one.
+    pub(crate) tls: Option<Arc<ServerTls>>,
+    /// Whether only IDENTIFY is allowed before TLS.
+    pub(crate) is_tls_required: bool,
+    /// Authenticates clients; `None`: all clients may do everything.
+    pub(crate) auth: Option<Arc<Authenticator>>,
+}
+
+impl SessionOptions {
+    /// Whether clients need TLS or a secret.
+    pub(crate) const fn is_guarded(&self) -> bool {
+        self.is_tls_required || self.auth.is_some()
+    }
+}
+
 pub(crate) fn session_options(
     options: &Options,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Arc<ServerTls>>,
     auth: Option<Arc<Authenticator>>,
 ) -> Arc<SessionOptions> {
     let is_topology_aware = options.enable_experiment.iter().any(|name| name == TOPOLOGY_AWARE);

@@ -7,12 +7,13 @@ use bytes::BytesMut;
 use grapevine_broker::{DiskReads, Notifier, Pulled};
 use grapevine_clock::Clock;
 use grapevine_protocol::{
-    ClientError, ClientSettings, ClientState, Command, Decoded, Decoder, Gate, Identify, Limits,
-    Moment, ServerSettings, Verb, frame, negotiate,
+    ClientError, ClientSettings, ClientState, Command, Decoded, Decoder, Gate, Identify, Moment,
+    Verb, frame, negotiate,
 };
 use grapevine_storage::Batch;
 use tracing::debug;
 
+use self::access::Access;
 use self::auth::SessionAuth;
 use self::awaiting::Awaiting;
 pub(crate) use self::delivery::Answer;
@@ -20,7 +21,7 @@ use self::delivery::Subscription;
 use self::destination::{Again, Destination};
 use self::forward::UnderWay;
 use self::parked::Parked;
-use super::auth::Authenticator;
+pub(crate) use super::options::SessionOptions;
 use super::upgrade::{self, Upgrades};
 use crate::client::{Client, Layers};
 use crate::gateway::legs::Legs;
@@ -28,6 +29,7 @@ use crate::gateway::relay::Relay;
 use crate::listener::Port;
 use crate::topic::Topic;
 
+mod access;
 mod auth;
 mod awaiting;
 mod delivery;
@@ -46,23 +48,6 @@ const PULL_BYTES_MAX: usize = 64 * 1024;
 
 /// Output buffers larger than this are not kept for the next turn.
 const OUTPUT_BYTES_KEPT_MAX: usize = 256 * 1024;
-
-/// Limits and settings of every session of a node.
-#[derive(Clone, Debug)]
-pub(crate) struct SessionOptions {
-    /// Sizes and ranges.
-    pub(crate) limits: Limits,
-    /// What IDENTIFY can negotiate.
-    pub(crate) server: ServerSettings,
-    /// The node's zone and region, if topology-aware consumption is on.
-    pub(crate) place: Option<(String, String)>,
-    /// The node's certificate, if it has one.
-    pub(crate) tls: Option<Arc<rustls::ServerConfig>>,
-    /// Whether only IDENTIFY is allowed before TLS.
-    pub(crate) is_tls_required: bool,
-    /// Authenticates clients; `None`: all clients may do everything.
-    pub(crate) auth: Option<Arc<Authenticator>>,
-}
 
 /// Why running commands has stopped.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -96,6 +81,7 @@ pub(crate) struct Session {
     is_input_ended: bool,
     upgrades: Option<Upgrades>,
     auth: Option<Box<SessionAuth>>,
+    access: Access,
     subscription: Option<Subscription>,
     /// The subscription at a gateway. Beside `subscription`: the leg to the topic's home.
     legs: Option<Box<Legs>>,
@@ -137,6 +123,7 @@ impl Session {
             _ => Destination::Undecided,
         };
         Self {
+            access: Access::new(options, &client),
             port,
             command_at: 0,
             legs: None,
@@ -284,7 +271,7 @@ impl Session {
                 }
                 Ok(Decoded::Incomplete { needed }) => {
                     self.bytes_wanted = input.len() - consumed + needed;
-                    break Progress::NeedsInput;
+                    break self.await_rest_of(&input[consumed..]);
                 }
                 Ok(Decoded::LineTooLong) => break Progress::Over,
                 Err(error) => {
@@ -470,6 +457,9 @@ impl Session {
     pub(crate) fn upgraded(&mut self, change: impl FnOnce(&mut Layers)) {
         self.client.change_layers(change);
         self.protocol.tls_missing &= self.client.layers().tls.is_none();
+        if !self.protocol.tls_missing && self.auth.is_none() {
+            self.access = Access::Admitted;
+        }
         self.respond(frame::OK);
     }
 

@@ -7,6 +7,7 @@ use grapevine_admin::health::{Kind, OwnTrouble};
 use grapevine_admin::words::{count, counted, lasted};
 use grapevine_clock::unix_seconds;
 use grapevine_gossip::agent::{Member, TransitionKind};
+use grapevine_net::tls::TlsFiles;
 use grapevine_protocol::documents::MemberState;
 use grapevine_replication::Shortage;
 
@@ -135,6 +136,14 @@ fn missing_streams_trouble(registry: &Registry) -> Option<String> {
     ))
 }
 
+/// The troubles of the certificate and of its CA.
+pub(crate) fn of_certificates(files: &TlsFiles) -> impl Iterator<Item = OwnTrouble> {
+    files.troubles().into_iter().map(|trouble| {
+        let kind = if trouble.is_invalid { Kind::CertificateInvalid } else { Kind::Certificate };
+        OwnTrouble { kind, text: trouble.text }
+    })
+}
+
 /// What an operator should know about the node itself, one sentence each. `unfinished`: its
 /// messages.
 pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
@@ -189,5 +198,7 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
     let all = own.into_iter().flatten().chain(fixed);
     let all = all.chain(seeds.into_iter().map(|text| (Kind::Seeds, text)));
     let all = all.chain(gossip.link_troubles().into_iter().map(|text| (Kind::Link, text)));
-    all.map(|(kind, text)| OwnTrouble { kind, text }).collect()
+    all.map(|(kind, text)| OwnTrouble { kind, text })
+        .chain(of_certificates(&node.tls_files))
+        .collect()
 }

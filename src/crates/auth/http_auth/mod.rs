@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use crate::{AuthFile, Client, Permissions, Secret, is_cross_site};
 use axum::response::Response;
 use grapevine_http::{Guard, Identity, Need, Query, Remote};
+use grapevine_protocol::Verb;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 use parking_lot::Mutex;
@@ -49,6 +50,27 @@ pub struct Visitor {
     pub has_session: bool,
     /// Whether the request came over TLS, as far as this program or a proxy can tell.
     pub is_tls: bool,
+    file: Arc<AuthFile>,
+    /// The generation of the file that has let the request in.
+    generation: u64,
+}
+
+impl Visitor {
+    /// Whether the auth file has changed since it let the request in.
+    pub fn is_outdated(&self) -> bool {
+        self.file.generation() != self.generation
+    }
+
+    /// Whether a request that was let in to consume this channel may go on after a wait.
+    pub fn may_still_consume(&self, topic: &str, channel: &str) -> bool {
+        if !self.is_outdated() || self.file.everyone().allow(Need::Consume) {
+            return true;
+        }
+        let client = self.secret.as_ref().and_then(|secret| self.file.find(secret.as_bytes()));
+        client.is_some_and(|client| {
+            client.allow(Need::Consume, None) || client.permissions.allow(Verb::Sub, topic, channel)
+        })
+    }
 }
 
 /// Why a login is refused.
@@ -144,6 +166,7 @@ struct ListenerGuard {
 impl Guard for ListenerGuard {
     fn refusal(&self, need: Need, parts: &mut Parts) -> Option<Response> {
         let auth = &*self.auth;
+        let generation = auth.file.generation();
         let found = auth.client(&parts.headers);
         let client = found.as_ref().map(|(client, ..)| client);
         let name = client.map(|client| Arc::clone(&client.name));
@@ -175,8 +198,17 @@ impl Guard for ListenerGuard {
         let secret = found.map(|(_, secret, _)| secret);
         let forwarded = parts.headers.get("x-forwarded-proto");
         let is_tls = self.is_tls || forwarded.is_some_and(|scheme| scheme == "https");
-        let visitor =
-            Visitor { name, secret, may_read, may_change, consumes_only, has_session, is_tls };
+        let visitor = Visitor {
+            name,
+            secret,
+            may_read,
+            may_change,
+            consumes_only,
+            has_session,
+            is_tls,
+            file: Arc::clone(&auth.file),
+            generation,
+        };
         parts.extensions.insert(visitor);
         None
     }

@@ -70,7 +70,7 @@ fn handshake(
     server: &Shown,
     version: &'static rustls::SupportedProtocolVersion,
 ) -> Result<(), Error> {
-    let server_verifier = ServerVerifier::trusting(trust(&client_trusts.certificates));
+    let server_verifier = ServerVerifier::trusting(Arc::new(RwLock::new(client_trusts.clone())));
     handshake_of(server_verifier, client, client_verifier, server, version)
 }
 

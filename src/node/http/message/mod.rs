@@ -86,7 +86,8 @@ impl Caller {
     fn check(&self, topic: &str, channel: &str) -> Result<(), ApiError> {
         let permits = self.visitor.as_ref().and_then(|visitor| visitor.consumes_only.as_ref());
         let may = permits.is_none_or(|permits| permits.allow(Verb::Sub, topic, channel));
-        may.then_some(()).ok_or(FORBIDDEN)
+        let may_still = self.visitor.as_ref().is_none_or(|it| it.may_still_consume(topic, channel));
+        if may && may_still { Ok(()) } else { Err(FORBIDDEN) }
     }
 
     /// Sends a request of this caller to another node, which may `wait` before it answers.

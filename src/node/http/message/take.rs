@@ -352,6 +352,8 @@ impl Take {
                 break;
             }
             drop(ready_notifications);
+            // The secret may have been removed during the wait.
+            self.caller.check(&self.topic, &self.channel)?;
             self.take_anywhere().await?;
         }
         Ok(())

@@ -11,15 +11,17 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::IntoResponse as _;
+use grapevine_admin::health::Kind;
 use grapevine_http::{Api, ApiError, Outcome, Routes, plain};
 use grapevine_net::task;
+use grapevine_net::tls::{CertificateFile, Expiry, TlsFiles};
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, StatusCode};
 use tokio::sync::Semaphore;
 
 use self::exposition::{Exposition, Format};
 use crate::statistics::memory;
-use crate::{ClusterLink, Node, stalls};
+use crate::{ClusterLink, Node, stalls, troubles};
 
 /// `GET /metrics` of a node. It has all series also while the disk hangs: a topic whose lock is
 /// taken shows its last values.
@@ -78,20 +80,50 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     let help = "Log lines dropped because the reader of the log did not keep up.";
     page.metric("grapevine_log_dropped_lines_total", help)
         .add(&[], grapevine_process::logging::dropped_lines());
-    let help = "Troubles that this node detects, as in grapevine status, by kind.";
-    let mut samples = page.metric("grapevine_troubles", help);
-    let mut counts = BTreeMap::new();
-    for it in super::report::own_health(node).troubles {
-        *counts.entry((it.kind, it.topic, it.channel)).or_insert(0) += 1;
-    }
-    for ((kind, topic, channel), count) in counts {
-        samples.add(&[("kind", kind.name()), ("topic", &topic), ("channel", &channel)], count);
-    }
+    let troubles = super::report::own_health(node).troubles.into_iter();
+    write_troubles(&mut page, troubles.map(|it| (it.kind, it.topic, it.channel)));
+    write_expiry(&mut page, &node.tls_files);
     topics::write(&mut page, registry, node.options.max_metrics_names, may_wait);
     storage::write(&mut page, registry, may_wait);
     replication::write(&mut page, registry);
     cluster::write(&mut page, registry.cluster());
     page.finish()
+}
+
+/// Counts troubles by their kind, topic and channel.
+fn write_troubles(page: &mut Exposition, troubles: impl Iterator<Item = (Kind, String, String)>) {
+    let help = "Troubles that this node detects, as in grapevine status, by kind.";
+    let mut samples = page.metric("grapevine_troubles", help);
+    let mut counts = BTreeMap::new();
+    for trouble in troubles {
+        *counts.entry(trouble).or_insert(0) += 1;
+    }
+    for ((kind, topic, channel), count) in counts {
+        samples.add(&[("kind", kind.name()), ("topic", &topic), ("channel", &channel)], count);
+    }
+}
+
+fn write_expiry(page: &mut Exposition, files: &TlsFiles) {
+    let help = "When the certificate in use or its CA expires, in seconds since the Unix epoch.";
+    let mut samples = page.metric("grapevine_certificate_expiry_timestamp_seconds", help);
+    let expiries = files.expiries();
+    for (file, label) in [(CertificateFile::Own, "certificate"), (CertificateFile::Ca, "ca")] {
+        let of_file = expiries.iter().filter(|it| it.file() == file);
+        if let Some(end) = of_file.map(Expiry::unix_seconds).min() {
+            samples.add(&[("of", label)], end);
+        }
+    }
+}
+
+/// Metrics of a gateway without a node, whose certificate no node can report.
+pub(super) fn of_gateway(files: TlsFiles) -> Api {
+    api(move |format, _| {
+        let mut page = Exposition::new(format);
+        let troubles = troubles::of_certificates(&files);
+        write_troubles(&mut page, troubles.map(|it| (it.kind, String::new(), String::new())));
+        write_expiry(&mut page, &files);
+        page.finish()
+    })
 }
 
 /// Metrics of the cluster, also for a member that stores no messages.

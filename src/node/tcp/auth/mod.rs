@@ -101,6 +101,24 @@ impl Authenticator {
         self.ask(question, clock).await
     }
 
+    /// Waits until the file has changed, and returns what a subscribed client may do then.
+    pub(crate) async fn after_reload(
+        &self,
+        question: &Question,
+        before: &Granted,
+        clock: &Clock,
+    ) -> Option<Granted> {
+        let Some(file) = &self.file else { return std::future::pending().await };
+        file.changed(before.generation).await;
+        let generation = self.generation();
+        // As in nsqd, a subscription that an auth server has permitted outlasts the TTL.
+        if before.expires.is_some() && self.in_file(question).is_none() {
+            return Some(Granted { generation, ..before.clone() });
+        }
+        // Boxed: this is rare, and would be part of each consumer's task.
+        Box::pin(self.ask(question, clock)).await
+    }
+
     /// Reloads the file after each change, for as long as the node runs.
     pub(crate) async fn watch(self: Arc<Self>) {
         if let Some(file) = &self.file {

@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use grapevine_protocol::{ClientError, Moment, Verb, auth_response};
 use rustc_hash::FxBuildHasher;
+use tracing::info;
 
 use super::Session;
+use super::access::{Access, Watchdog};
 use crate::tcp::auth::{Authenticator, Granted, Question};
 use crate::tcp::connection::closed;
 
@@ -127,6 +129,32 @@ impl Session {
         Ok(())
     }
 
+    /// Ends the connection when a change of the auth file takes this subscription away. A consumer
+    /// sends no further command at which its permissions would be checked.
+    pub(super) fn watch_permit(&mut self, topic: &str, channel: &str) {
+        let Some(auth) = &self.auth else { return };
+        let Some(mut granted) = auth.granted.clone() else { return };
+        let authenticator = Arc::clone(&auth.authenticator);
+        let question = self.question(auth.secret.clone());
+        let clock = self.port.clock;
+        let client = self.client.remote_address.clone();
+        let topic = topic.to_owned();
+        let channel = channel.to_owned();
+        self.access = Access::Subscribed(Watchdog::start(&self.client, async move {
+            let error = loop {
+                match authenticator.after_reload(&question, &granted, &clock).await {
+                    Some(new) if new.permissions.allow(Verb::Sub, &topic, &channel) => {
+                        granted = new
+                    }
+                    Some(_) => break ClientError::unauthorized(Verb::Sub, &topic, &channel),
+                    None => break ClientError::auth_failed(),
+                }
+            };
+            info!(%client, %topic, %channel, "the changed auth file ends a subscription");
+            error
+        }));
+    }
+
     /// The secret of the successful AUTH; empty without one.
     pub(super) fn secret(&self) -> &[u8] {
         self.auth.as_ref().map_or(&[], |auth| &auth.secret)
@@ -139,6 +167,8 @@ impl Session {
             Some(auth) if auth.granted.is_some() => return Err(ClientError::auth_already_set()),
             Some(_) => {}
         }
+        // The time of a slow auth server does not count. If AUTH fails, the connection ends anyway.
+        self.access = Access::Admitted;
         let granted = self.ask(secret.to_vec(), None).await?;
         let permissions = Arc::clone(&granted.permissions);
         if permissions.is_empty() {

@@ -76,6 +76,7 @@ impl Session {
     ) -> Result<(), ClientError> {
         if self.auth.is_some() {
             Box::pin(self.permit(Verb::Sub, topic, channel)).await?;
+            self.watch_permit(topic, channel);
         }
         let topic = TopicName::new(topic).map_err(ClientError::sub_failed)?;
         let channel = ChannelName::new(channel).map_err(ClientError::sub_failed)?;

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use grapevine_net::common_name;
-use rustls::{ProtocolVersion, ServerConfig};
+use rustls::ProtocolVersion;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::ServerTls;
 use crate::client::TlsFacts;
 use crate::tcp::transport::Transport;
 
@@ -47,11 +48,11 @@ pub(crate) struct Refused {
 pub(crate) async fn accept(
     transport: Transport,
     early: Bytes,
-    config: Arc<ServerConfig>,
+    tls: Arc<ServerTls>,
 ) -> Result<(Transport, TlsFacts), Refused> {
     let deadline = Some(Box::pin(tokio::time::sleep(HANDSHAKE_TIME_MAX)));
     let socket = TlsSocket { transport, early, deadline };
-    match TlsAcceptor::from(config).accept(socket).into_fallible().await {
+    match TlsAcceptor::from(tls.config()).accept(socket).into_fallible().await {
         Ok(mut stream) => {
             stream.get_mut().0.deadline = None;
             let facts = facts(&stream);

@@ -11,13 +11,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use grapevine_net::{Deflate, Packed, Snappy};
 use grapevine_protocol::{Negotiated, ServerSettings};
-use rustls::ServerConfig;
 
 use super::transport::Transport;
 use crate::client::Layers;
 
 pub(crate) use self::handshake::{TlsSocket, accept};
-pub(crate) use self::tls::Tls;
+pub(crate) use self::tls::{ServerTls, Tls};
 
 /// The upgrades that IDENTIFY can still negotiate. Each kind is offered once, so that a client
 /// cannot stack layers without end. Later requests for it are answered with `false`.
@@ -39,7 +38,7 @@ pub(crate) fn offer<'a>(layers: &Layers, server: &'a ServerSettings) -> Cow<'a, 
 #[derive(Debug)]
 pub(crate) struct Upgrades {
     /// Comes first, with this certificate.
-    pub(crate) tls: Option<Arc<ServerConfig>>,
+    pub(crate) tls: Option<Arc<ServerTls>>,
     /// Comes second, inside TLS.
     pub(crate) compression: Option<Compression>,
 }
@@ -69,7 +68,7 @@ impl Compression {
 
 impl Upgrades {
     /// The negotiated upgrades; `None` if there are none.
-    pub(crate) fn of(negotiated: &Negotiated, tls: Option<&Arc<ServerConfig>>) -> Option<Self> {
+    pub(crate) fn of(negotiated: &Negotiated, tls: Option<&Arc<ServerTls>>) -> Option<Self> {
         let compression = match (negotiated.snappy, negotiated.deflate) {
             (true, _) => Some(Compression::Snappy),
             (_, true) => {

@@ -4,15 +4,48 @@ use std::sync::Arc;
 
 use grapevine_client::TlsOptions;
 use grapevine_config::{Options, TlsVersion};
-use grapevine_net::tls::{self, Admitted, CaCertificates, Identity, PemFile, Trusted, Versions};
+use grapevine_net::tls::{
+    self, Admitted, CaCertificates, Identity, PemFile, TlsFiles, Trusted, Versions,
+};
+use parking_lot::RwLock;
 use rustls::{ClientConfig, ServerConfig};
-use tracing::info;
+use tracing::{error, info};
+
+/// The TLS settings of a node's ports.
+#[derive(Debug)]
+pub(crate) struct ServerTls {
+    identity: Identity,
+    admitted: Admitted,
+    versions: Versions,
+    current: RwLock<Arc<ServerConfig>>,
+}
+
+impl ServerTls {
+    fn new(identity: Identity, admitted: Admitted, versions: Versions) -> Result<Self, String> {
+        let current = RwLock::new(tls::server(identity.clone(), admitted.clone(), versions)?);
+        Ok(Self { identity, admitted, versions, current })
+    }
+
+    /// The settings for a new connection.
+    pub(super) fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.current.read())
+    }
+
+    /// Applies reloaded files. This also forgets the TLS sessions, so that a client of a removed CA
+    /// cannot resume one.
+    fn rebuild(&self) {
+        match tls::server(self.identity.clone(), self.admitted.clone(), self.versions) {
+            Ok(config) => *self.current.write() = config,
+            Err(error) => error!(%error, "cannot apply the reloaded TLS files"),
+        }
+    }
+}
 
 /// A node's TLS configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Tls {
     /// For clients and for HTTPS; `None` without a certificate.
-    pub(crate) server: Option<Arc<ServerConfig>>,
+    pub(crate) server: Option<Arc<ServerTls>>,
     /// For requests to other servers. Trusts `-tls-root-ca-file`, or the system's CAs without that
     /// flag.
     pub(crate) client: Arc<ClientConfig>,
@@ -20,6 +53,7 @@ pub(crate) struct Tls {
     pub(crate) peer: Arc<ClientConfig>,
     authorities: Option<CaCertificates>,
     identity: Option<Identity>,
+    files: TlsFiles,
 }
 
 impl Tls {
@@ -42,11 +76,18 @@ impl Tls {
         Ok(tls)
     }
 
-    /// Takes a renewed certificate from now on.
+    /// Takes a renewed certificate and a changed CA file from now on.
     pub(crate) fn watch(&self) {
-        if let Some(identity) = self.identity.clone() {
-            grapevine_net::task::spawn(identity.watch());
-        }
+        let server = self.server.clone();
+        grapevine_net::task::spawn(self.files.clone().watch(move || {
+            if let Some(server) = &server {
+                server.rebuild();
+            }
+        }));
+    }
+
+    pub(crate) const fn files(&self) -> &TlsFiles {
+        &self.files
     }
 
     /// The settings of [`peer`](Self::peer), for the client library.
@@ -72,14 +113,15 @@ impl Tls {
         let identity = has_server.then(|| Identity::read(certificate, key)).transpose()?;
         let server = identity
             .clone()
-            .map(|it| tls::server(it, admitted(options, authorities.clone())?, versions));
+            .map(|it| ServerTls::new(it, admitted(options, authorities.clone())?, versions));
         let trusted = authorities.clone().map_or(Trusted::BySystem, Trusted::By);
-        let server = server.transpose()?;
+        let server = server.transpose()?.map(Arc::new);
         let client = tls::client(trusted, None, versions)?;
         let peer =
             authorities.clone().map(|it| tls::client(Trusted::By(it), identity.clone(), versions));
         let peer = peer.transpose()?.unwrap_or_else(|| Arc::clone(&client));
-        Ok(Self { server, client, peer, authorities, identity })
+        let files = TlsFiles::new(identity.clone(), authorities.clone());
+        Ok(Self { server, client, peer, authorities, identity, files })
     }
 }
 

@@ -1,0 +1,223 @@
+//! Reloads the certificate and the CA file of a running program, and reports their troubles.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use rustls::pki_types::UnixTime;
+use rustls::sign::CertifiedKey;
+use tracing::{error, info, warn};
+
+use super::{CaCertificates, CertificateTrouble, Expiry, Identity, PemFile, expiry};
+use crate::certificate::{Certificate, FOR_SERVERS};
+use crate::{pem, task};
+
+/// Time between two polls of the files.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time after which the log repeats a trouble.
+const LOG_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+
+/// The TLS files of a program. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub struct TlsFiles {
+    identity: Option<Identity>,
+    cas: Option<CaCertificates>,
+    /// Why a renewed certificate is not in use yet.
+    postponed: Arc<Mutex<Option<String>>>,
+}
+
+impl TlsFiles {
+    /// Takes the files that the program has read.
+    pub fn new(identity: Option<Identity>, cas: Option<CaCertificates>) -> Self {
+        Self { identity, cas, postponed: Arc::default() }
+    }
+
+    /// The dates of the certificate in use, and of its issuers.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        let own = self.identity.as_ref().map(|identity| Arc::clone(&identity.current.read()));
+        let trust = self.cas.as_ref().map(|cas| cas.current.read());
+        expiry::of_path(
+            own.as_ref().map_or(&[][..], |own| &own.cert),
+            trust.as_ref().map_or(&[][..], |trust| &trust.certificates),
+        )
+    }
+
+    /// What an operator should know now.
+    pub fn troubles(&self) -> Vec<CertificateTrouble> {
+        let now = Timestamp::now();
+        let mut troubles = Vec::from_iter(self.expiries().iter().filter_map(|it| it.trouble(now)));
+        if let Some(reason) = &*self.postponed.lock() {
+            let text = format!("the renewed certificate is not in use, because {reason}");
+            troubles.push(CertificateTrouble { is_invalid: false, text });
+        }
+        troubles
+    }
+
+    /// Checks the dates of the certificate and of its issuers.
+    ///
+    /// # Errors
+    ///
+    /// One line about a certificate that has expired or is not valid yet.
+    pub fn check(&self) -> Result<(), String> {
+        check_dates(&self.expiries())
+    }
+
+    /// Reads the files again whenever they change, and then calls `on_reload`. Logs the troubles.
+    /// Open connections are not affected.
+    pub async fn watch(self, on_reload: impl Fn()) {
+        if self.identity.is_none() && self.cas.is_none() {
+            return;
+        }
+        let mut watcher = Watcher { files: self, ..Watcher::default() };
+        loop {
+            let polled = task::blocking(move || (watcher.poll(), watcher));
+            let Ok((has_reloaded, returned)) = polled.await else { return };
+            watcher = returned;
+            if has_reloaded {
+                on_reload();
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Why `new` would be refused where `current` is accepted.
+    fn why_worse(&self, new: &CertifiedKey, current: &CertifiedKey) -> Option<String> {
+        let dates = |key: &CertifiedKey| check_dates(&expiry::of_path(&key.cert[..1], &[]));
+        if let (Err(reason), Ok(())) = (dates(new), dates(current)) {
+            return Some(reason);
+        }
+        let cas = self.cas.as_ref()?;
+        let verify = |key: &CertifiedKey| {
+            cas.current.read().verify(&key.cert[0], &key.cert[1..], UnixTime::now(), FOR_SERVERS)
+        };
+        // If the CA file does not cover the current certificate either, it has another purpose.
+        let (Err(error), Ok(())) = (verify(new), verify(current)) else { return None };
+        Some(format!("{} does not accept it ({error})", cas.flag))
+    }
+}
+
+/// Checks the dates in a file that has a certificate with its intermediates, or CAs.
+///
+/// # Errors
+///
+/// One line: the file cannot be read, or a certificate has expired or is not valid yet.
+pub fn check_pem_file(path: &str) -> Result<(), String> {
+    let all = pem::certificates("the file", path)?;
+    let has_only_cas = all.iter().filter_map(|der| Certificate::read(der)).all(|it| it.is_ca());
+    let dates = if has_only_cas { expiry::of_path(&[], &all) } else { expiry::of_path(&all, &[]) };
+    check_dates(&dates)
+}
+
+fn check_dates(expiries: &[Expiry]) -> Result<(), String> {
+    let now = Timestamp::now();
+    match expiries.iter().filter_map(|it| it.trouble(now)).find(|it| it.is_invalid) {
+        Some(trouble) => Err(trouble.text),
+        None => Ok(()),
+    }
+}
+
+/// The content of a file, or why it cannot be read.
+type Text = Result<String, String>;
+
+/// What one poll leaves for the next.
+#[derive(Default)]
+struct Watcher {
+    files: TlsFiles,
+    seen_cas: Option<Text>,
+    seen_identity: Option<[Text; 2]>,
+    /// A certificate that was read, and is not in use yet.
+    renewed: Option<Arc<CertifiedKey>>,
+    logged: Vec<CertificateTrouble>,
+    logged_at: Option<Instant>,
+}
+
+impl Watcher {
+    /// Returns whether anything was reloaded.
+    fn poll(&mut self) -> bool {
+        // The CAs come first, because a renewed certificate may need a new one.
+        let has_new_cas = self.reload_cas();
+        self.read_identity();
+        let has_new_identity = self.use_renewed();
+        self.log_troubles();
+        has_new_cas || has_new_identity
+    }
+
+    fn reload_cas(&mut self) -> bool {
+        let Some(cas) = &self.files.cas else { return false };
+        let text = Some(pem::text(&cas.path));
+        if text == self.seen_cas {
+            return false;
+        }
+        self.seen_cas = text;
+        match pem::certificates(&cas.flag, &cas.path) {
+            Ok(new) if new == cas.current.read().certificates => false,
+            Ok(new) => {
+                let cas_in_file = new.len();
+                cas.current.write().certificates = new;
+                cas.reloads.fetch_add(1, Ordering::Release);
+                info!(path = cas.path, cas = cas_in_file, "CA file reloaded");
+                true
+            }
+            Err(error) => {
+                warn!(%error, "the changed CA file is invalid; the previous one stays in use");
+                false
+            }
+        }
+    }
+
+    /// Reads a renewed pair. A bad one changes nothing: the second file may be about to follow.
+    fn read_identity(&mut self) {
+        let Some(identity) = &self.files.identity else { return };
+        let texts = Some(identity.files.each_ref().map(|(_, path)| pem::text(path)));
+        if texts == self.seen_identity {
+            return;
+        }
+        self.seen_identity = texts;
+        let [certificate, key] =
+            identity.files.each_ref().map(|(flag, path)| PemFile { flag, path });
+        self.renewed = match Identity::parse(certificate, key) {
+            Ok(new) if new.cert == identity.current.read().cert => None,
+            Ok(new) => Some(Arc::new(new)),
+            Err(error) => {
+                warn!(%error, "the changed certificate is invalid; the previous one stays in use");
+                None
+            }
+        };
+    }
+
+    /// Takes a renewed certificate into use, unless that would cause an outage. Each poll asks
+    /// again, because the CA file or the time may change the answer.
+    fn use_renewed(&mut self) -> bool {
+        let Some(identity) = &self.files.identity else { return false };
+        let current = Arc::clone(&identity.current.read());
+        let reason = self.renewed.as_ref().and_then(|new| self.files.why_worse(new, &current));
+        self.files.postponed.lock().clone_from(&reason);
+        if reason.is_some() {
+            return false;
+        }
+        let Some(new) = self.renewed.take() else { return false };
+        *identity.current.write() = new;
+        let [(_, path), _] = &*identity.files;
+        info!(path, "certificate reloaded");
+        true
+    }
+
+    fn log_troubles(&mut self) {
+        let troubles = self.files.troubles();
+        if troubles == self.logged && self.logged_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
+            return;
+        }
+        for CertificateTrouble { is_invalid, text } in &troubles {
+            if *is_invalid {
+                error!("{text}; connections that verify it fail");
+            } else {
+                warn!("{text}");
+            }
+        }
+        self.logged = troubles;
+        self.logged_at = Some(Instant::now());
+    }
+}
