@@ -14,7 +14,7 @@ CHANNEL = "send"
 
 GATEWAYS = os.environ["GATEWAYS"].split(",")
 TLS = ssl.create_default_context(cafile=os.environ["CA_FILE"])
-# The file ends in a newline, which is not a part of the secret.
+# The file may end in a newline, which is not a part of the secret.
 SECRET = Path(os.environ["SECRET_FILE"]).read_text().strip()
 
 

@@ -13,7 +13,7 @@ const gateways = required('GATEWAYS').split(',')
 const connection = {
   tls: true,
   ca: readFileSync(required('CA_FILE')),
-  // The file ends in a newline, which is not a part of the secret.
+  // The file may end in a newline, which is not a part of the secret.
   authSecret: readFileSync(required('SECRET_FILE'), 'utf8').trim(),
   // By default, nsqjs never notices that a gateway's heartbeats have stopped.
   heartbeatInterval: 10,

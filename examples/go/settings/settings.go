@@ -45,7 +45,7 @@ func Read() (*Settings, error) {
 	}
 	return &Settings{
 		Topic: topic,
-		// The file ends in a newline, which is not a part of the secret.
+		// The file may end in a newline, which is not a part of the secret.
 		Secret: strings.TrimSpace(string(secret)),
 		TLS:    &tls.Config{RootCAs: roots},
 		hosts:  strings.Split(hosts, ","),

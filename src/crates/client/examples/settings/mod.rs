@@ -20,7 +20,7 @@ pub(crate) fn gateways(port: u16) -> Result<Vec<String>, String> {
 
 pub(crate) fn options() -> Result<Options, Box<dyn Error>> {
     let ca = CaCertificates::read(PemFile { flag: "CA_FILE", path: &required("CA_FILE")? })?;
-    // The file ends in a newline, which is not a part of the secret.
+    // The file may end in a newline, which is not a part of the secret.
     let auth_secret = fs::read_to_string(required("SECRET_FILE")?)?.trim().to_owned();
     let mut options = Options { tls_v1: true, auth_secret, ..Options::default() };
     options.tls.authorities = Some(ca);
