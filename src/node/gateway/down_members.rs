@@ -1,5 +1,5 @@
-//! Ends the legs of nodes that gossip finds to be down. Their heartbeats are too rare to tell, and
-//! the messages that they hold would wait for their timeouts.
+//! Ends the legs of nodes that gossip finds to be down, or whose link to this node is cut. Their
+//! heartbeats are too rare to tell, and the messages that they hold would wait for their timeouts.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -9,6 +9,8 @@ use std::time::Duration;
 use grapevine_broker::Signal as _;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::agent::Member;
+use grapevine_net::sockets;
+use grapevine_net::task::Tasks;
 use grapevine_protocol::documents::MemberState;
 use tokio::sync::watch;
 use tracing::info;
@@ -18,21 +20,48 @@ use crate::registry::Registry;
 /// Time between two looks for members that are down.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A member whose machine does not answer a connection in this time is out of reach.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
 /// Nodes, each with an epoch.
 pub(super) type Processes = BTreeSet<(NodeId, u64)>;
 
-/// Keeps the list of members that are down, by which tunnels end. Closes the legs at the TCP port.
+/// Keeps the list of such members, by which tunnels end. Closes the legs at the TCP port.
 pub(super) async fn watch(registry: Arc<Registry>, down: watch::Sender<Processes>) {
     loop {
         let members = registry.cluster().handle().members();
         let all_down = members.iter().filter(|it| it.state == MemberState::Down);
-        let now = Processes::from_iter(all_down.map(|it| (it.node, it.epoch)));
+        let mut now = Processes::from_iter(all_down.map(|it| (it.node, it.epoch)));
+        now.extend(out_of_reach(&registry, &members).await);
         if *down.borrow() != now {
             let before = down.send_replace(now.clone());
             close_legs_from(&registry, &(&now - &before), &lost_machines(&members, &before));
         }
         tokio::time::sleep(MEMBERS_INTERVAL).await;
     }
+}
+
+/// The members that gossip reaches only through other nodes.
+async fn out_of_reach(registry: &Registry, members: &[Member]) -> Processes {
+    let mut calls = Tasks::default();
+    for &Member { node, epoch, address, state, .. } in members {
+        // A replication stream notices a dead link. But a node whose disk hangs has no stream
+        // either, although its gateway works, so only a failed connection counts.
+        if state == MemberState::Alive && registry.replication().lock().streams.is_missing(address)
+        {
+            calls.spawn(async move {
+                let call = tokio::time::timeout(CONNECT_MAX, sockets::connect_to(address)).await;
+                // A refusal is an answer, and comes from a process that has ended.
+                let is_answered = match call {
+                    Ok(Ok(_)) => true,
+                    Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
+                    Err(_) => false,
+                };
+                (!is_answered).then_some((node, epoch))
+            });
+        }
+    }
+    calls.join_all().await.into_iter().flatten().collect()
 }
 
 /// The machines whose last member has just gone down.
@@ -57,7 +86,10 @@ fn close_legs_from(registry: &Registry, processes: &Processes, machines: &BTreeS
             None => machines.contains(&remote.ip()),
         };
         if is_leg && is_lost {
-            info!(client = %remote, "closing a consumer, because its gateway's node is down");
+            info!(
+                client = %remote,
+                "closing a consumer, because its gateway's node is down or out of reach"
+            );
             client.wake.close();
         }
     }

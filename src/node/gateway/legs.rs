@@ -19,7 +19,7 @@ use grapevine_client::{ClientError as LegError, Nodes};
 use grapevine_gateway::{InFlightTable, NodeId, Step, UNLISTED_IDLE_MAX};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::frame::{self, Frame};
-use grapevine_protocol::{ChannelName, ClientError, Moment, TopicName, Verb};
+use grapevine_protocol::{ChannelName, ClientError, Code, Moment, TopicName, Verb};
 use tokio::time::{Sleep, sleep, timeout};
 use tracing::debug;
 
@@ -79,6 +79,8 @@ pub(crate) struct Legs {
     sub_answers: SubAnswers,
     /// Number of unknown ids that a node has got and has not refused yet.
     unrefused: usize,
+    /// Whether the client has ever sent TOUCH.
+    has_touched: bool,
     is_closing: bool,
     is_stopping: bool,
     client: Arc<Client>,
@@ -156,6 +158,7 @@ impl Legs {
             opening: 0,
             sub_answers: SubAnswers::None,
             unrefused: 0,
+            has_touched: false,
             is_closing: false,
             is_stopping: false,
             client: Arc::clone(client),
@@ -223,7 +226,10 @@ impl Legs {
                 Answer::Requeue(id, _) | Answer::Unseen(id) => {
                     (Verb::Req, id, self.in_flight_table.answered(id, now))
                 }
-                Answer::Touch(id) => (Verb::Touch, id, self.in_flight_table.touched(id, now)),
+                Answer::Touch(id) => {
+                    self.has_touched = true;
+                    (Verb::Touch, id, self.in_flight_table.touched(id, now))
+                }
             };
             // An unseen message gets no error, so no node is asked about it.
             if node.is_none() && matches!(answer, Answer::Unseen(_)) {
@@ -412,6 +418,10 @@ impl Legs {
                         let address = leg.node().into();
                         return Err(LegError::Refused { address, text });
                     };
+                    // This answers the gateway's own TOUCH of a message that had to wait here.
+                    if error.code == Code::TouchFailed && !self.has_touched {
+                        continue;
+                    }
                     frame::error(output, &error);
                     self.unrefused = self.unrefused.saturating_sub(1);
                 }

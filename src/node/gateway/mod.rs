@@ -111,6 +111,8 @@ pub(crate) struct Gateway {
     http: HttpClient,
     http_consumers: HttpConsumers,
     turns: Turns,
+    /// The members that are down or out of reach.
+    down_members: watch::Sender<down_members::Processes>,
     answer_times: AnswerTimes,
     reachability: Reachability,
     metrics: GatewayMetrics,
@@ -169,6 +171,7 @@ impl Gateway {
             http: http.without_redirections(),
             http_consumers: HttpConsumers::default(),
             turns: Turns::default(),
+            down_members: watch::Sender::default(),
             answer_times: AnswerTimes::new(NODE_TIMEOUT),
             reachability: Reachability::of("a node"),
             metrics: GatewayMetrics::default(),
@@ -299,7 +302,14 @@ impl Gateway {
             return Err(ClientError::Io { address: home.into(), source });
         };
         self.forwarder().expect("a gateway with a registry can forward").note_use();
-        let opening = || tunnel::open(registry.cluster().handle(), member.node, member.address);
+        let opening = || {
+            tunnel::open(
+                registry.cluster().handle(),
+                member.node,
+                member.address,
+                self.down_members.subscribe(),
+            )
+        };
         let address = member.address.to_string();
         let mut connected = self.connect_within_limits(dialer.clone(), &address, opening).await?;
         connected.node = home.into();

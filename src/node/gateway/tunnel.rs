@@ -7,7 +7,6 @@
 //! does, also if the nodes cannot reach each other's TCP ports or do not trust each other's
 //! certificates. The client's node has checked its permissions, as for a forwarded publish.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -42,13 +41,14 @@ pub(super) async fn open(
     gossip: &Handle,
     home: NodeId,
     address: SocketAddr,
+    down: watch::Receiver<Processes>,
 ) -> io::Result<DuplexStream> {
     let stream = Stream::open(gossip, peer_stream::LEG, address).await?;
     if stream.peer().node != home {
         return Err(io::Error::other("another node has the address"));
     }
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
-    task::spawn(carry(stream, far));
+    task::spawn(carry_while_in_reach(stream, far, down));
     Ok(near)
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn accept(gateway: Arc<Gateway>, mut stop: watch::Receiver<bool
     let gossip = registry.cluster().handle();
     let mut sockets = gossip.take_streams(peer_stream::LEG);
     let quota = gateway.handles.quota(Caller::Client, usize::MAX);
-    let down = watch::Sender::new(BTreeSet::new());
+    let down = &gateway.down_members;
     let mut watching = Tasks::default();
     watching.spawn(down_members::watch(Arc::clone(registry), down.clone()));
     loop {
@@ -91,20 +91,29 @@ async fn serve(
     socket: TcpStream,
     port: Port,
     stop: watch::Receiver<bool>,
-    mut down: watch::Receiver<Processes>,
+    down: watch::Receiver<Processes>,
 ) -> io::Result<()> {
     let remote = sockets::canonical(socket.peer_addr()?).to_string();
     let stream =
         timeout(ANSWER_TIME_MAX, Stream::accept(&gossip, peer_stream::LEG, socket)).await??;
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
     task::spawn(listener::welcome(Transport::Pipe(near), remote, port, stop));
-    // The heartbeats of a leg are too rare to tell that its node is gone.
+    carry_while_in_reach(stream, far, down).await;
+    Ok(())
+}
+
+/// The heartbeats of a leg are too rare to tell that the other node is gone. The home must take its
+/// messages back then, and the gateway must not deliver them out of order when the link returns.
+async fn carry_while_in_reach(
+    stream: Stream,
+    pipe: DuplexStream,
+    mut down: watch::Receiver<Processes>,
+) {
     let process = (stream.peer().node, stream.peer().epoch);
     tokio::select! {
-        () = carry(stream, far) => {}
+        () = carry(stream, pipe) => {}
         Ok(_) = down.wait_for(|down| down.contains(&process)) => {}
     }
-    Ok(())
 }
 
 /// Passes bytes between the stream and the pipe, until one of them ends.

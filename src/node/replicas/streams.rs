@@ -227,7 +227,12 @@ impl Streams {
         }
     }
 
-    /// The addresses of the members for which that has lasted.
+    /// Whether the member at `address` answers in gossip, but has no stream.
+    pub(crate) fn is_missing(&self, address: SocketAddr) -> bool {
+        self.missing.contains_key(&address)
+    }
+
+    /// The addresses of the members whose stream has long been missing.
     pub(crate) fn long_missing(&self) -> Vec<SocketAddr> {
         let lasting = self.missing.iter().filter(|(_, since)| since.elapsed() >= MISSING_MAX);
         lasting.map(|(address, _)| *address).collect()

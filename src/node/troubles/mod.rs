@@ -74,6 +74,9 @@ fn replication_trouble(registry: &Registry) -> Option<String> {
         Shortage::Backlog => "they are being copied, which needs disk space here, and with \
             in_order a moment in which consumers hold none"
             .to_owned(),
+        Shortage::Failover if missing_streams_trouble(registry).is_some() => {
+            "the link to the node that delivers them may be cut".to_owned()
+        }
         Shortage::Failover => {
             "the node that delivered them is away, and a failover is due".to_owned()
         }
