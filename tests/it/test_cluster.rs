@@ -14,7 +14,7 @@ use crate::support::{RawClient, TestCluster, eventually, get, policy, post, requ
 const PROGRAM: &str = env!("CARGO_BIN_EXE_grapevine");
 
 /// Runs a cluster to its end. Returns its output and its errors.
-fn run(flags: &[&str], typed: &str) -> (String, String) {
+fn run(flags: &[&str], typed: &str, code: i32) -> (String, String) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut command = Command::new(PROGRAM);
     command.arg("cluster").args(flags).env("TMPDIR", folder.path());
@@ -24,7 +24,7 @@ fn run(flags: &[&str], typed: &str) -> (String, String) {
     let output = child.wait_with_output().expect("it ends");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{text}\n{errors}");
+    assert_eq!(output.status.code(), Some(code), "{text}\n{errors}");
     assert!(folder.path().read_dir().expect("the folder is there").next().is_none());
     (text, errors)
 }
@@ -35,14 +35,15 @@ fn has_nodes(cluster: &TestCluster) -> bool {
 
 #[test]
 fn the_demo_loses_nothing_ends_by_itself_and_leaves_nothing_behind() {
-    let (text, _) = run(&["--nodes", "3", "--demo"], "");
+    let (text, _) = run(&["--nodes", "3", "--demo"], "", 0);
     assert!(text.contains("each side answers /lookup with its own nodes"), "{text}");
     assert!(text.ends_with("Nothing was lost.\n"), "{text}");
 }
 
 #[test]
-fn the_prompt_shows_each_answer_and_survives_a_mistake() {
-    let (text, errors) = run(&["-nodes=2", "-free-ports"], "kill n7\nkill n2\nfreeze n2\nquit\n");
+fn the_prompt_shows_each_answer_and_a_mistake_in_a_script_fails_it_at_the_end() {
+    let (text, errors) =
+        run(&["-nodes=2", "-free-ports"], "kill n7\nkill n2\nfreeze n2\nquit\n", 1);
     assert!(errors.contains("the nodes are n1, n2") && errors.contains("n2 is down"), "{errors}");
     assert!(text.contains("kill n2: the lookups agreed after"), "{text}");
     assert!(text.contains("  n1    n1\n  n2    (down)\n"), "{text}");
@@ -102,7 +103,16 @@ fn each_fault_and_its_repair_show_in_the_lookups() {
 
 #[test]
 fn a_job_at_a_gateway_that_is_cut_off_goes_to_another_worker() {
-    let cluster = TestCluster::start(&["-nodes=2", "--", "-msg-timeout=15m"]);
+    cut_the_link_of_a_job("-nodes=2");
+}
+
+#[test]
+fn a_job_behind_a_cut_link_goes_to_another_worker_although_no_node_is_down() {
+    cut_the_link_of_a_job("-nodes=3");
+}
+
+fn cut_the_link_of_a_job(nodes: &str) {
+    let cluster = TestCluster::start(&[nodes, "-replicas=2", "--", "-msg-timeout=15m"]);
     let worker = |node| {
         let mut worker = RawClient::v2(&cluster.address(node, "gateway_tcp"));
         worker.command("SUB t c", None);
@@ -116,7 +126,7 @@ fn a_job_at_a_gateway_that_is_cut_off_goes_to_another_worker() {
     cluster.run("cut n1 n2");
     assert_eq!(worker(0).take(), "held");
     // Missing heartbeats would have ended the leg too, but only after a minute.
-    eventually("gossip was the cause", || cluster.log(0).contains("its gateway's node is down"));
+    eventually("the node has noticed", || cluster.log(0).contains("its gateway's node is down"));
 }
 
 #[test]

@@ -16,6 +16,7 @@ pub(super) const HELP: &str =
   cut n1 -> n3         lose only what n1 sends to n3
   heal                 restore all links
   lookup [TOPIC]       show each node's answer, and change nothing
+  quit                 at the prompt: stop the nodes, and remove their files
 ";
 
 /// A fault or its repair. Numbers are indexes of nodes.
@@ -69,6 +70,11 @@ impl Command {
             ["heal"] => vec![Action::Heal],
             ["lookup"] => return Ok(Self::Lookup(None)),
             ["lookup", topic] => return Ok(Self::Lookup(Some(topic.to_owned()))),
+            ["kill" | "stop" | "start" | "freeze" | "resume" | "partition"] => {
+                return Err(format!("name the nodes, as in: {} {}", words[0], names[0]));
+            }
+            ["cut", ..] => return Err("cut takes two nodes, as in: cut n1 n3".to_owned()),
+            ["heal", ..] => return Err("heal takes no nodes, and restores all links".to_owned()),
             _ => return Err(format!("{:?} is none of these commands:\n{HELP}", line.trim())),
         };
         Ok(Self::Apply(actions))
@@ -138,8 +144,8 @@ mod tests {
     #[test]
     fn a_wrong_command_is_told_what_is_accepted() {
         for (line, part) in [
-            ("kill", "none of these commands"),
-            ("heal n1", "none of these commands"),
+            ("kill", "name the nodes"),
+            ("mend", "none of these commands"),
             ("kill n1 2", "the nodes are n1, n2, n3"),
             ("cut n1 n1", "two different nodes"),
             ("partition n1, n2", "commas join a group"),

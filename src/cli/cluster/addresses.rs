@@ -1,6 +1,6 @@
 //! What a temporary cluster prints when it is ready.
 
-use grapevine_config::Safety;
+use grapevine_config::{Options, Safety, TlsRequired};
 use serde_json::{Value, json};
 
 use super::local_node::LocalNode;
@@ -20,13 +20,14 @@ pub(super) fn json(nodes: &[LocalNode], has_tls: bool, control: Option<&str>) ->
 }
 
 pub(super) fn table(nodes: &[LocalNode]) -> String {
-    const COLUMNS: [(&str, Service); 6] = [
+    const COLUMNS: [(&str, Service); 7] = [
         ("clients (TCP)", Service::Tcp),
         ("HTTP", Service::Http),
         ("lookupd HTTP", Service::LookupHttp),
         ("lookupd TCP", Service::LookupTcp),
         ("gossip", Service::Gossip),
         ("gateway lookup", Service::GatewayHttp),
+        ("gateway TCP", Service::GatewayTcp),
     ];
     let mut rows = vec![vec!["  node".to_owned()]];
     rows[0].extend(COLUMNS.map(|(head, _)| head.to_owned()));
@@ -39,25 +40,32 @@ pub(super) fn table(nodes: &[LocalNode]) -> String {
 }
 
 /// The first steps for a person.
-pub(super) fn hints(nodes: &[LocalNode], safety: Safety, control: &str) -> String {
+pub(super) fn hints(nodes: &[LocalNode], options: &Options, control: &str) -> String {
     let gateway = nodes[0].address(Service::GatewayHttp);
-    let first = nodes[0].address(Service::Http);
-    let last = nodes[nodes.len() - 1].address(Service::Http);
-    let advice = match safety {
+    let url_of = |node: &LocalNode| {
+        if options.tls_required == TlsRequired::Yes {
+            format!("https://{}", node.address(Service::Https))
+        } else {
+            format!("http://{}", node.address(Service::Http))
+        }
+    };
+    let first = url_of(&nodes[0]);
+    let last = url_of(&nodes[nodes.len() - 1]);
+    let advice = match options.safety {
         Safety::Process => "With -safety=machine, messages also survive the loss of a node.\n",
         Safety::Machine | Safety::Power => "",
     };
     format!(
         "\
 Try, in another terminal:
-  curl -d 'hello' 'http://{first}/pub?topic=demo'   publish on the first node
-  curl 'http://{last}/lookup?topic=demo'           ask any node who has the topic
-  curl 'http://{last}/nodes'                       ask any node who is alive
-  curl 'http://{first}/stats'                       one node's topics and channels
+  curl -d 'hello' '{first}/pub?topic=demo'   publish on the first node
+  curl '{last}/lookup?topic=demo'           ask any node who has the topic
+  curl '{last}/nodes'                       ask any node who is alive
+  curl '{first}/stats'                       one node's topics and channels
 
 Give consumers {gateway} as their lookup address. That gateway follows all nodes at once,
 whereas a consumer looks for new ones only once a minute.
-{advice}The web admin is at http://{first}/
+{advice}The web admin is at {first}/
 
 Type a fault here, such as \"kill n1\" or \"partition n1\". \"help\" lists them all.
 A test can post the same commands to {control}

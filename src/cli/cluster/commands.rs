@@ -1,5 +1,6 @@
 //! Carries out the commands of the prompt and the control port, one after the other.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use grapevine_process::terminal;
@@ -24,12 +25,13 @@ pub(super) enum Input {
     Posted { line: String, waits: bool, answer: oneshot::Sender<Result<Value, String>> },
 }
 
-/// Runs until somebody types `quit`.
+/// Runs until somebody types `quit`. Returns `false` if a script has sent a wrong command.
 pub(super) async fn serve(
     cluster: &mut LocalCluster,
     mut inputs: mpsc::Receiver<Input>,
     is_json: bool,
-) {
+) -> bool {
+    let mut has_failed = false;
     prompt::show();
     loop {
         let input = timeout(WATCH_INTERVAL, inputs.recv()).await;
@@ -39,15 +41,9 @@ pub(super) async fn serve(
                 // Some editors begin a file of commands with a byte order mark.
                 match line.trim_start_matches('\u{feff}').trim() {
                     "" => {}
-                    "quit" | "exit" => return,
+                    "quit" | "exit" => return !has_failed || std::io::stdin().is_terminal(),
                     "help" if !is_json => terminal::out(HELP),
-                    line => match run(cluster, line, true).await {
-                        Ok(report) => report.print(is_json),
-                        Err(why) if is_json => {
-                            terminal::out(&format!("{}\n", json!({ "error": why })));
-                        }
-                        Err(why) => terminal::err(&format!("{}\n", why.trim_end())),
-                    },
+                    line => has_failed |= !run_and_print(cluster, line, is_json).await,
                 }
                 prompt::show();
             }
@@ -56,10 +52,21 @@ pub(super) async fn serve(
                 let report = run(cluster, line.trim(), waits).await;
                 let _ = answer.send(report.map(|report| report.json()));
             }
-            Ok(None) => return,
+            Ok(None) => return true,
             Err(_) => {}
         }
     }
+}
+
+/// Returns whether the command was accepted.
+async fn run_and_print(cluster: &mut LocalCluster, line: &str, is_json: bool) -> bool {
+    let outcome = run(cluster, line, true).await;
+    match &outcome {
+        Ok(report) => report.print(is_json),
+        Err(why) if is_json => terminal::out(&format!("{}\n", json!({ "error": why }))),
+        Err(why) => terminal::err(&format!("{}\n", why.trim_end())),
+    }
+    outcome.is_ok()
 }
 
 async fn run<'a>(

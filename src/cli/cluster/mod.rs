@@ -115,14 +115,17 @@ async fn work(cluster: &mut LocalCluster, setup: &Setup, folder: &Folder) -> io:
             return terminal::out(&format!("{}\n", addresses::json(nodes, has_tls, control)));
         }
         terminal::out(&format!(
-            "{} nodes are up; each knew all others after {:.1} s. Their files are in {}\n\n{}\n",
-            first_nodes.len(),
+            "{} up and ready after {:.1} s. The files are in {}\n\n{}\n",
+            match first_nodes.len() {
+                1 => "1 node is".to_owned(),
+                count => format!("{count} nodes are"),
+            },
             began.elapsed().as_secs_f64(),
             folder.path().display(),
             addresses::table(nodes)
         ));
         if let Some(control) = control {
-            terminal::out(&addresses::hints(nodes, setup.node_options().safety, control));
+            terminal::out(&addresses::hints(nodes, setup.node_options(), control));
         }
     };
 
@@ -131,8 +134,7 @@ async fn work(cluster: &mut LocalCluster, setup: &Setup, folder: &Folder) -> io:
             let (sender, inputs) = mpsc::channel(1);
             announce(cluster, Some(&control::serve(sender.clone())?));
             prompt::read(sender)?;
-            commands::serve(cluster, inputs, setup.is_json()).await;
-            Ok(true)
+            Ok(commands::serve(cluster, inputs, setup.is_json()).await)
         }
         Mode::Demo(duration) => {
             announce(cluster, None);

@@ -20,7 +20,7 @@ pub(super) fn show() {
     }
 }
 
-/// Passes on each line. The end of the input does not end the cluster, which often has none.
+/// Passes on each line. The end of a pipe does not end the cluster, which often has no input.
 pub(super) fn read(inputs: mpsc::Sender<Input>) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("prompt".to_owned());
     thread.spawn(move || read_lines(&inputs)).map(drop)
@@ -30,19 +30,22 @@ fn read_lines(inputs: &mpsc::Sender<Input>) -> io::Result<()> {
     // This signal would stop a job that reads its terminal from the background, and with it the
     // network between the nodes. While it is blocked, the read only fails.
     SigSet::from(Signal::SIGTTIN).thread_block()?;
+    let send = |line| {
+        let sent = inputs.blocking_send(Input::Typed(line));
+        sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
+    };
     let mut stdin = io::stdin().lock();
     loop {
         let mut line = Vec::new();
         match stdin.by_ref().take(COMMAND_BYTES_MAX as u64).read_until(b'\n', &mut line) {
+            // Somebody has pressed Ctrl-D.
+            Ok(0) if stdin.is_terminal() => return send("quit".to_owned()),
             Ok(0) => return Ok(()),
             Ok(COMMAND_BYTES_MAX) if !line.ends_with(b"\n") => {
                 terminal::err(&format!("a command has at most {COMMAND_BYTES_MAX} bytes\n"));
                 stdin.skip_until(b'\n')?;
             }
-            Ok(_) => {
-                let line = String::from_utf8_lossy(&line).into_owned();
-                inputs.blocking_send(Input::Typed(line)).map_err(|_| io::ErrorKind::BrokenPipe)?;
-            }
+            Ok(_) => send(String::from_utf8_lossy(&line).into_owned())?,
             Err(_) if stdin.is_terminal() => std::thread::sleep(BACKGROUND_PAUSE),
             Err(error) => return Err(error),
         }
