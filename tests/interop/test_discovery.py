@@ -1,0 +1,60 @@
+"""Consumers that know only the lookup addresses; nodes that come and go."""
+
+import pytest
+import scenarios as S
+from clients import with_clients
+from rawnsq import V2
+
+
+@with_clients("lookup", but=("ansq", "tokio-nsq"))
+def test_discover(client, cluster3):
+    S.discover(client, cluster3)
+
+
+@with_clients("lookup", but=("pynsq", "nsqjs"))
+def test_discover_only_producers(client, cluster3):
+    S.discover_only_producers(client, cluster3)
+
+
+@with_clients("poll", but=("gnsq", "nsq-py"))
+def test_topic_appears_later(client, cluster3):
+    S.topic_appears_later(client, cluster3)
+
+
+@with_clients("poll", but=("tokio-nsq", "ansq"))
+def test_node_joins(client, new_cluster):
+    S.node_joins(client, new_cluster)
+
+
+@with_clients("poll", but=("nsqjs", "nsq-py"))
+def test_node_dies(client, new_cluster):
+    S.node_dies(client, new_cluster)
+
+
+@with_clients("rejoin", but=("gnsq",))
+def test_node_dies_and_comes_back(client, new_cluster):
+    S.node_dies(client, new_cluster, rejoin=True)
+
+
+@with_clients("poll", but=("pynsq", "tokio-nsq"))
+def test_two_lookups(client, new_cluster):
+    S.two_lookups(client, new_cluster)
+
+
+@with_clients("poll", but=("ansq", "gnsq"))
+def test_one_lookup_down(client, cluster3):
+    S.one_lookup_down(client, cluster3)
+
+
+def _tcp_pub(node, topic, body):
+    with V2(node.tcp) as c:
+        assert c.pub(topic, body) == (0, b"OK")
+
+
+def _http_pub(node, topic, body):
+    node.pub(topic, body)
+
+
+@pytest.mark.parametrize("how", [_tcp_pub, _http_pub])
+def test_first_pub_creates_known_channels(how, cluster3):
+    S.first_pub_creates_known_channels(cluster3, how)
