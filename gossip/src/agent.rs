@@ -2,12 +2,13 @@
 
 mod address;
 mod address_watch;
+mod conflicts;
 mod deletions;
 mod driver;
 mod handle;
 mod metrics;
 mod names;
-mod original;
+mod origin;
 pub mod peer_stream;
 mod port;
 mod state;
@@ -36,10 +37,10 @@ use crate::identity::Identity;
 use crate::producer::Producer;
 use crate::view::LookupView;
 use address_watch::AddressWatch;
+use conflicts::Conflicts;
 use deletions::Deletions;
 use driver::Driver;
 use names::NamesFile;
-use original::Conflicts;
 use state::StateDir;
 use watches::Watches;
 
@@ -140,7 +141,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     let node = state.node(rand::random())?;
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = state.next_epoch(u64::try_from(wall.as_millis()).unwrap_or(0), rand::random())?;
-    let conflicts = conflicts(&config, &state, addr);
+    let conflicts = Conflicts::new(&config, state.clone(), addr, epoch);
     let boot = Boot {
         node,
         epoch,
@@ -186,22 +187,6 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         Driver::new(shared, socket, listener, state, names, AddressWatch::new(source)).run(),
     );
     Ok(handle)
-}
-
-/// Decides whether this process may be a copy of a node that runs elsewhere.
-fn conflicts(config: &Config, state: &StateDir, address: SocketAddr) -> Conflicts {
-    let peers = state.peers();
-    let last_address = state.address();
-    let has_moved = last_address.is_some_and(|last| last != address);
-    // Without seeds and former members, a copy finds no cluster that it could harm.
-    let calls_others = !config.seeds.is_empty() || !peers.is_empty();
-    if calls_others && (config.is_restored || has_moved) {
-        return Conflicts::of_possible_copy(last_address.into_iter().chain(peers).collect());
-    }
-    if last_address != Some(address) {
-        state.store_address(address);
-    }
-    Conflicts::default()
 }
 
 /// Binds UDP and TCP to the same port.

@@ -66,7 +66,6 @@ pub(super) struct Driver {
     events: mpsc::Sender<StreamEvent>,
     inbox: mpsc::Receiver<StreamEvent>,
     warn_at: Instant,
-    stored_address: Option<SocketAddr>,
     check_at: Instant,
     uptimes: Uptimes,
     /// Members that went down, each with the time until which its leave message may still come.
@@ -109,7 +108,6 @@ impl Driver {
             events,
             inbox,
             warn_at: Instant::now(),
-            stored_address: None,
         }
     }
 
@@ -287,16 +285,6 @@ impl Driver {
         });
     }
 
-    /// Until a node is a member at a new address, each of its starts must look for an original.
-    fn store_address_of_member(&mut self) {
-        let address = self.shared.addresses.lock().advertised;
-        let has_members = !self.shared.cluster.lock().membership().active().is_empty();
-        if has_members && self.stored_address != Some(address) {
-            self.stored_address = Some(address);
-            self.state.store_address(address);
-        }
-    }
-
     fn resolve(&self, seed: usize) {
         let events = self.events.clone();
         let name = self.shared.seeds.get(seed).cloned();
@@ -409,8 +397,8 @@ impl Driver {
         self.check_at = Instant::now() + CHECK_PERIOD;
         self.address_watch.check_if_due(&self.shared, &self.events);
         self.review_streams();
-        self.store_address_of_member();
         let handle = self.handle();
+        handle.store_origin_of_member();
         for node in self.uptimes.replaced(&handle.members(), now_since(self.shared.started).at) {
             tracing::info!(%node, "member forgotten; a new node has its address");
             handle.forget(node);

@@ -8,6 +8,7 @@ use grapevine_storage::EPOCH_MARK;
 use grapevine_storage::{DirDisk, SharedText, SmallFile, SmallFiles};
 
 use super::StartError;
+use super::origin::Origin;
 use crate::NodeId;
 use crate::catalogue::NAMES_FILE_BYTES_MAX;
 use crate::identity::{ClusterId, next_epoch};
@@ -111,13 +112,12 @@ impl StateDir {
         self.store_later(SmallFile::GossipPeers, lines);
     }
 
-    /// The address at which this node was last a member.
-    pub(super) fn address(&self) -> Option<SocketAddr> {
-        self.read_shared(SmallFile::GossipAddress).trim().parse().ok()
+    pub(super) fn origin(&self) -> Option<Origin> {
+        Origin::parse(&self.read_shared(SmallFile::GossipAddress))
     }
 
-    pub(super) fn store_address(&self, address: SocketAddr) {
-        self.store_later(SmallFile::GossipAddress, format!("{address}\n"));
+    pub(super) fn store_origin(&self, origin: Origin) {
+        self.store_later(SmallFile::GossipAddress, origin.to_string());
     }
 
     /// Waits until all files are written, or have failed.

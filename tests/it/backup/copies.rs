@@ -90,11 +90,18 @@ fn a_copy_replaces_a_dead_node_but_gives_way_when_that_returns() {
     nodes[2].kill();
     copy.launch();
     eventually("the copy joins", || nodes[0].get("/members").text().contains(&copy.gossip()));
+    let origin = copy.data_path().join("gossip.address");
+    eventually("it settles", || fs::read_to_string(&origin).unwrap().contains(&copy.gossip()));
+    copy.kill();
+    copy.launch();
 
     nodes[2].launch();
     assert_gives_up(&mut copy);
     let reports = |node: &Nsqd| node.get("/health/troubles").text().contains("has given up");
     eventually("it is reported", || nodes.iter().any(reports));
+    // A supervisor starts it again.
+    copy.launch_without_waiting();
+    assert_gives_up(&mut copy);
     cluster.wait_until_known(&[0, 1, 2]);
     take_all(&cluster.nodes, bodies);
 }

@@ -2,8 +2,8 @@
 //!
 //! Gossip alone cannot do that. To its members, a copy looks like a restart at another address, and
 //! the newer epoch wins. So a process that may be a copy first asks, on a peer stream that changes
-//! nothing at the other end, where its id is a member. If a process with its id answers there, it
-//! gives up. A node that restarts at its old address asks nothing, and never gives way.
+//! nothing at the other end, where its id is a member. If a process with its id answers there, the
+//! later copy gives up. A node that was never restored or moved asks nothing, and never gives way.
 //!
 //! | A possible copy asks | So that it does not |
 //! |---|---|
@@ -22,14 +22,19 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use super::Handle;
+use super::origin::Origin;
 use super::peer_stream::{IDENTITY, Stream};
+use super::state::StateDir;
+use super::{Config, Handle};
 use crate::NodeId;
 use crate::codec::{Decode, Encode, decode_frame, encode};
 use crate::identity::{Identity, ProcessId};
 
 /// Longest time for one question and its answer.
 const EXCHANGE_MAX: Duration = Duration::from_secs(3);
+
+/// Longest time in which a process tells the others that it gives up.
+const TELLING_MAX: Duration = Duration::from_secs(1);
 
 /// Most members that are asked, or told, at once.
 const ADDRESSES_MAX: usize = 16;
@@ -45,8 +50,8 @@ const REPORTED_FOR: Duration = Duration::from_secs(3600);
 enum Request {
     /// Where is my id a member?
     Ask,
-    /// I have given up. `was_member`: I may have taken messages for this cluster.
-    GaveUp { address: SocketAddr, was_member: bool },
+    /// I have given up.
+    GaveUp { address: SocketAddr },
 }
 
 /// The frame of the other node.
@@ -54,8 +59,8 @@ enum Request {
 struct Answer {
     /// The member that has the caller's id, unless it is down.
     member: Option<Identity>,
-    /// If the answering process may be a copy too: how long it has been running.
-    copy_since: Option<Duration>,
+    /// Of the answering process; see [`Origin::Member`].
+    copied_in: u64,
 }
 
 /// What an address knows about another process with this node's id.
@@ -72,9 +77,15 @@ enum Finding {
 }
 
 /// This process's part in conflicts about an id or an address.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Conflicts {
-    may_be_copy: bool,
+    /// See [`Origin::Member`].
+    copied_in: u64,
+    /// Without seeds and former members, a copy finds no cluster that it could harm.
+    calls_others: bool,
+    state: StateDir,
+    /// What this process has last stored.
+    stored: Mutex<Option<Origin>>,
     /// The addresses of the last run: the own one, and those of the members.
     last_addresses: Vec<SocketAddr>,
     /// Why this process must end.
@@ -84,10 +95,42 @@ pub(super) struct Conflicts {
 }
 
 impl Conflicts {
-    /// For a node that was restored, or has another address than in its last run.
-    pub(super) fn of_possible_copy(mut last_addresses: Vec<SocketAddr>) -> Self {
-        last_addresses.truncate(ADDRESSES_MAX);
-        Self { may_be_copy: true, last_addresses, ..Self::default() }
+    /// For a process that starts in `epoch` at `address`.
+    pub(super) fn new(config: &Config, state: StateDir, address: SocketAddr, epoch: u64) -> Self {
+        let peers = state.peers();
+        let origin = state.origin();
+        let copied_in = match origin {
+            _ if config.is_restored => epoch,
+            Some(origin) => origin.copied_in(address, epoch),
+            None => 0,
+        };
+        // A clone that is made before this node has met any other must know its origin too.
+        if origin.is_none() {
+            state.store_origin(Origin::Member { address, copied_in });
+        }
+        let last_addresses = origin.and_then(Origin::address).into_iter().chain(peers.clone());
+        Self {
+            copied_in,
+            calls_others: !config.seeds.is_empty() || !peers.is_empty(),
+            last_addresses: last_addresses.take(ADDRESSES_MAX).collect(),
+            state,
+            stored: Mutex::default(),
+            gave_up: watch::Sender::default(),
+            reported: Mutex::default(),
+        }
+    }
+
+    const fn may_be_copy(&self) -> bool {
+        self.copied_in > 0
+    }
+
+    fn store(&self, origin: Origin) {
+        let mut stored = self.stored.lock();
+        // Gossip goes on for a moment after this process has given up.
+        if *stored != Some(origin) && *stored != Some(Origin::GaveUp) {
+            *stored = Some(origin);
+            self.state.store_origin(origin);
+        }
     }
 }
 
@@ -99,7 +142,7 @@ impl Handle {
     /// The original runs. The text is for the operator.
     pub async fn look_for_original(&self) -> Result<(), String> {
         let conflicts = &self.shared.conflicts;
-        if !conflicts.may_be_copy {
+        if !conflicts.may_be_copy() || !conflicts.calls_others {
             return Ok(());
         }
         let mut asking = self.ask_all(conflicts.last_addresses.clone());
@@ -135,9 +178,18 @@ impl Handle {
         })
     }
 
+    /// Stores this node's address once it is a member there. Until then, each start is a new copy.
+    pub(super) fn store_origin_of_member(&self) {
+        let conflicts = &self.shared.conflicts;
+        if !self.member_addresses().is_empty() {
+            let address = self.local_address();
+            conflicts.store(Origin::Member { address, copied_in: conflicts.copied_in });
+        }
+    }
+
     /// Whether gossip may call `to`.
     pub(super) async fn may_call(&self, to: SocketAddr) -> bool {
-        if !self.shared.conflicts.may_be_copy || self.member_addresses().contains(&to) {
+        if !self.shared.conflicts.may_be_copy() || self.member_addresses().contains(&to) {
             return true;
         }
         matches!(self.ask(to).await, Finding::Nothing | Finding::NoOriginal)
@@ -146,7 +198,7 @@ impl Handle {
     /// Whether gossip may take a greater epoch, which pushes out any other process with this id.
     pub(super) async fn may_take_epoch(&self) -> bool {
         let conflicts = &self.shared.conflicts;
-        if !conflicts.may_be_copy {
+        if !conflicts.may_be_copy() {
             return true;
         }
         let last_own = conflicts.last_addresses.first().copied();
@@ -191,6 +243,8 @@ impl Handle {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                     return Finding::NoOriginal;
                 }
+                // Behind NAT, a node may be unable to reach its own address.
+                Err(_) if address == self.local_address() => return Finding::NoOriginal,
                 Err(error) => {
                     tracing::warn!(
                         %address, %error,
@@ -202,9 +256,8 @@ impl Handle {
             };
         }
 
-        // On Kubernetes, each start has a new address. Of two such processes, the older one stays.
-        let is_newer = answer.copy_since.is_some_and(|it| it < self.shared.started.elapsed());
-        if peer.node != me.node || peer == me || is_newer {
+        let is_later_copy = answer.copied_in > self.shared.conflicts.copied_in;
+        if peer.node != me.node || peer == me || is_later_copy {
             return Finding::NoOriginal;
         }
         self.give_up(Some(address)).await;
@@ -213,17 +266,17 @@ impl Handle {
 
     /// Tells the other nodes that this one gives up, and lets the process end.
     pub(super) async fn give_up(&self, original: Option<SocketAddr>) {
+        self.shared.conflicts.store(Origin::GaveUp);
         let members = self.member_addresses();
-        let request =
-            Request::GaveUp { address: self.local_address(), was_member: !members.is_empty() };
+        let request = Request::GaveUp { address: self.local_address() };
         let mut telling = Tasks::default();
         for to in original.into_iter().chain(members).take(ADDRESSES_MAX) {
             let gossip = self.clone();
             telling.spawn(async move { gossip.exchange(to, request).await.is_ok() });
         }
         // A member that hangs must not keep this process running.
-        while let Some(Ok(false)) = telling.join_next().await {}
-        telling.detach_all();
+        let _ = timeout(TELLING_MAX, telling.join_all()).await;
+        self.shared.conflicts.state.flush().await;
 
         let place = original.map(|address| format!(" at {address}")).unwrap_or_default();
         self.shared.conflicts.gave_up.send_replace(Some(format!(
@@ -270,16 +323,22 @@ impl Handle {
         let mut stream = Stream::accept(&self, IDENTITY, socket).await?;
         let node = stream.peer().node;
         let conflicts = &self.shared.conflicts;
+        let cluster = &self.shared.cluster;
         let answer = Answer {
-            member: self.shared.cluster.lock().membership().active().get(&node).copied(),
-            copy_since: conflicts.may_be_copy.then(|| self.shared.started.elapsed()),
+            member: cluster.lock().membership().active().get(&node).copied(),
+            copied_in: conflicts.copied_in,
         };
         let answering = stream.run(|reader, writer| async move {
             let request = decode_frame(reader.read().await?).map_err(io::Error::other)?;
-            if let Request::GaveUp { address, was_member } = request {
+            if let Request::GaveUp { address } = request {
                 tracing::warn!(%node, %address, "a restored or cloned node has given up");
                 // A copy that has never joined leaves nothing for an operator to do here.
-                if was_member {
+                let known = cluster.lock().membership().states();
+                // The first of these is this process itself.
+                if known[1..]
+                    .iter()
+                    .any(|it| (it.identity.node, it.identity.addr) == (node, address))
+                {
                     *conflicts.reported.lock() = Some((address, node, Instant::now()));
                 }
             }
