@@ -1,12 +1,14 @@
 //! Reloads the certificate and the CA file of a running program, and reports their troubles.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use rustls::pki_types::UnixTime;
+use rustls::client::verify_server_name;
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use tracing::{error, info, warn};
 
@@ -27,12 +29,22 @@ pub struct TlsFiles {
     cas: Option<CaCertificates>,
     /// Why a renewed certificate is not in use yet.
     postponed: Arc<Mutex<Option<String>>>,
+    /// The name that clients and other nodes dial.
+    own_name: Option<ServerName<'static>>,
+    /// Whether the CA file has ever accepted the certificate. Otherwise it has another purpose.
+    was_accepted: Arc<AtomicBool>,
 }
 
 impl TlsFiles {
     /// Takes the files that the program has read.
     pub fn new(identity: Option<Identity>, cas: Option<CaCertificates>) -> Self {
-        Self { identity, cas, postponed: Arc::default() }
+        Self { identity, cas, ..Self::default() }
+    }
+
+    /// A renewed certificate that has lost this name is not taken into use.
+    #[must_use]
+    pub fn with_own_name(self, host: &str) -> Self {
+        Self { own_name: ServerName::try_from(host.to_owned()).ok(), ..self }
     }
 
     /// The dates of the certificate in use, and of its issuers.
@@ -53,7 +65,25 @@ impl TlsFiles {
             let text = format!("the renewed certificate is not in use, because {reason}");
             troubles.push(CertificateTrouble { is_invalid: false, text });
         }
+        // An expired certificate is refused too, but has its own sentence.
+        if !troubles.iter().any(|it| it.is_invalid) {
+            troubles.extend(self.lost_issuer());
+        }
         troubles
+    }
+
+    /// A changed CA file applies at once, because it may revoke a CA. That may have been too early.
+    fn lost_issuer(&self) -> Option<CertificateTrouble> {
+        let cas = self.cas.as_ref()?;
+        let own = Arc::clone(&self.identity.as_ref()?.current.read());
+        if verify(cas, &own).is_ok() {
+            self.was_accepted.store(true, Ordering::Relaxed);
+            return None;
+        }
+        self.was_accepted.load(Ordering::Relaxed).then(|| CertificateTrouble {
+            is_invalid: true,
+            text: format!("{} no longer has the CA of the certificate in use", cas.flag),
+        })
     }
 
     /// Checks the dates of the certificate and of its issuers.
@@ -89,14 +119,25 @@ impl TlsFiles {
         if let (Err(reason), Ok(())) = (dates(new), dates(current)) {
             return Some(reason);
         }
+        if let Some(name) = &self.own_name
+            && has_name(current, name)
+            && !has_name(new, name)
+        {
+            return Some(format!("it is not valid for {}", name.to_str()));
+        }
         let cas = self.cas.as_ref()?;
-        let verify = |key: &CertifiedKey| {
-            cas.current.read().verify(&key.cert[0], &key.cert[1..], UnixTime::now(), FOR_SERVERS)
-        };
         // If the CA file does not cover the current certificate either, it has another purpose.
-        let (Err(error), Ok(())) = (verify(new), verify(current)) else { return None };
+        let (Err(error), Ok(())) = (verify(cas, new), verify(cas, current)) else { return None };
         Some(format!("{} does not accept it ({error})", cas.flag))
     }
+}
+
+fn verify(cas: &CaCertificates, key: &CertifiedKey) -> Result<(), rustls::Error> {
+    cas.current.read().verify(&key.cert[0], &key.cert[1..], UnixTime::now(), FOR_SERVERS)
+}
+
+fn has_name(key: &CertifiedKey, name: &ServerName<'_>) -> bool {
+    ParsedCertificate::try_from(&key.cert[0]).is_ok_and(|it| verify_server_name(&it, name).is_ok())
 }
 
 /// Checks the dates in a file that has a certificate with its intermediates, or CAs.
@@ -219,5 +260,43 @@ impl Watcher {
         }
         self.logged = troubles;
         self.logged_at = Some(Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renewal_without_the_own_name_waits_and_a_removed_issuer_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let [certificate, key, ca] =
+            ["pem", "key", "ca"].map(|name| dir.path().join(name).display().to_string());
+        let issue = |name: &str| {
+            let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+            std::fs::write(&certificate, made.cert.pem()).unwrap();
+            std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+            std::fs::write(&ca, made.cert.pem()).unwrap();
+        };
+        issue("n1");
+        let file = |path| PemFile { flag: "-flag", path };
+        let identity = Identity::read(file(&certificate), file(&key)).unwrap();
+        let cas = CaCertificates::read(file(&ca)).unwrap();
+        let files = TlsFiles::new(Some(identity), Some(cas)).with_own_name("n1");
+        let mut watcher = Watcher { files, ..Watcher::default() };
+        let mut troubles = || {
+            watcher.poll();
+            String::from_iter(watcher.files.troubles().into_iter().map(|it| it.text))
+        };
+        assert_eq!(troubles(), "");
+
+        issue("n4");
+        let said = troubles();
+        assert!(
+            said.contains("not valid for n1") && said.contains("no longer has the CA"),
+            "{said}"
+        );
+        issue("n1");
+        assert_eq!(troubles(), "");
     }
 }

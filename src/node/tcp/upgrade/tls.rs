@@ -120,7 +120,8 @@ impl Tls {
         let peer =
             authorities.clone().map(|it| tls::client(Trusted::By(it), identity.clone(), versions));
         let peer = peer.transpose()?.unwrap_or_else(|| Arc::clone(&client));
-        let files = TlsFiles::new(identity.clone(), authorities.clone());
+        let files = TlsFiles::new(identity.clone(), authorities.clone())
+            .with_own_name(&options.broadcast_address);
         Ok(Self { server, client, peer, authorities, identity, files })
     }
 }
