@@ -67,6 +67,9 @@ pub(super) fn separate_copy(source: &Path, dir: &Path) -> Result<Restored, Strin
 fn restore(flags: &RestoreFlags, source: &Path, dir: &Path) -> Result<Restored, String> {
     let of_dir = |error: io::Error| format!("{}: {error}", dir.display());
     let of_source = |error: io::Error| format!("cannot restore {}: {error}", source.display());
+    if dir.is_file() {
+        return Err(format!("{} is a file; name the archive first", dir.display()));
+    }
     create_dir(dir).map_err(of_dir)?;
     let data_path = DataPath::open(dir).map_err(|error| match error {
         DataPathError::Locked { .. } => format!("{} is in use; stop its node first", dir.display()),
@@ -76,7 +79,11 @@ fn restore(flags: &RestoreFlags, source: &Path, dir: &Path) -> Result<Restored, 
         return Err("a backup cannot be restored into itself; name another data path".to_owned());
     }
     let restore = Restore::begin(data_path).map_err(of_dir)?;
-    if !flags.replace && !restore.replaced().map_err(of_dir)?.is_empty() {
+    let replaced = restore.replaced().map_err(of_dir)?;
+    if flags.discard && !replaced.is_empty() {
+        check_discard(source, dir)?;
+    }
+    if !flags.replace && !replaced.is_empty() {
         return Err(format!(
             "{} is not empty; with -replace, its files move to a folder in it",
             dir.display()
@@ -92,6 +99,20 @@ fn restore(flags: &RestoreFlags, source: &Path, dir: &Path) -> Result<Restored, 
         former_files.take().map_or(Ok(()), std::fs::remove_dir_all).map_err(of_dir)?;
     }
     Ok(Restored { node_id, contents, name_prefix, former_files })
+}
+
+/// A mistyped command must not delete other files than those of a node.
+fn check_discard(source: &Path, dir: &Path) -> Result<(), String> {
+    let name = dir.display();
+    if !dir.join(SmallFile::NodeId.name()).exists() {
+        return Err(format!("{name} is not the data path of a node, so leave out -discard"));
+    }
+    if let (Ok(source), Ok(dir)) = (source.canonicalize(), dir.canonicalize())
+        && source.starts_with(dir)
+    {
+        return Err(format!("-discard would delete the backup, because that is in {name}"));
+    }
+    Ok(())
 }
 
 fn add_files(source: &Path, restore: &Restore) -> io::Result<()> {

@@ -28,7 +28,6 @@ pub struct KeyFlags {
 
 /// Prints a new key, or the keys of all nodes. The exit code is 1 if no node answers.
 pub fn main(mut flags: KeyFlags, words: &[String]) -> Started {
-    flags.node.check()?;
     if words != ["new"] && words != ["status"] {
         return Err("say `new` or `status`".to_owned());
     }
@@ -37,6 +36,7 @@ pub fn main(mut flags: KeyFlags, words: &[String]) -> Started {
         terminal::out(&key_entry(id, &rand::random(), flags.is_used));
         return Ok(ExitCode::SUCCESS);
     }
+    flags.node.check()?;
     Ok(command_line::run("key", async {
         let (_, members) = flags.node.members().await?;
         terminal::out(&match flags.node.json {

@@ -1,5 +1,7 @@
 //! `grapevine check FILE`: recognises one of a node's files, and checks it as the node would.
 
+use std::fs::File;
+use std::io::BufReader;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -7,6 +9,7 @@ use grapevine_config::file::CONFIG_FILE_BYTES_MAX;
 use grapevine_config::{parse_keys, read_text};
 use grapevine_node::preflight;
 use grapevine_process::terminal;
+use grapevine_tools::backup::archive;
 use grapevine_tools::command_line;
 
 use crate::cli::server;
@@ -49,6 +52,11 @@ impl Kind {
 
 /// Checks one file. Exit code 1 if it is not valid.
 pub(super) fn check(path: &str) -> ExitCode {
+    if path.ends_with(".tar") {
+        let verified = File::open(path).and_then(|file| archive::verify(BufReader::new(file)));
+        let said = verified.map(|()| terminal::out(&format!("{path} is an intact archive.\n")));
+        return command_line::ended("check", said.map_err(|error| format!("{path}: {error}")));
+    }
     let text = read_text(Path::new(path), CONFIG_FILE_BYTES_MAX);
     let as_node = |flag| server::nsqd(vec![format!("-{flag}={path}"), "-check-config".to_owned()]);
     // The check of a config file says why a file cannot be read.

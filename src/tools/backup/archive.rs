@@ -95,7 +95,20 @@ impl<W: Write> Writer<W> {
 /// # Errors
 ///
 /// The archive is damaged, incomplete or of another kind, or a file cannot be written.
-pub fn unpack(mut input: impl BufRead, restore: &Restore) -> io::Result<()> {
+pub fn unpack(input: impl BufRead, restore: &Restore) -> io::Result<()> {
+    read(input, Some(restore))
+}
+
+/// Reads a whole archive, and writes nothing.
+///
+/// # Errors
+///
+/// The archive is damaged, incomplete or of another kind.
+pub fn verify(input: impl BufRead) -> io::Result<()> {
+    read(input, None)
+}
+
+fn read(mut input: impl BufRead, restore: Option<&Restore>) -> io::Result<()> {
     if input.fill_buf()?.starts_with(&[0x1f, 0x8b]) {
         return Err(io::Error::other("it is compressed; pipe it through zcat, and restore from -"));
     }
@@ -111,7 +124,11 @@ pub fn unpack(mut input: impl BufRead, restore: &Restore) -> io::Result<()> {
         };
         match entry.header().entry_type() {
             EntryType::GNULongName => long_path = Some(read_text(entry, PATH_BYTES_MAX)?),
-            EntryType::Directory => restore.add_folder(Path::new(&path))?,
+            EntryType::Directory => {
+                if let Some(restore) = restore {
+                    restore.add_folder(Path::new(&path))?;
+                }
+            }
             EntryType::Regular if path == CHECKSUM_FILE => {
                 let found = hash.so_far();
                 if read_text(entry, CHECKSUM_BYTES)?.trim_end() != found {
@@ -119,7 +136,11 @@ pub fn unpack(mut input: impl BufRead, restore: &Restore) -> io::Result<()> {
                 }
                 return Ok(());
             }
-            EntryType::Regular => restore.add_file(Path::new(&path), &mut entry)?,
+            EntryType::Regular => {
+                if let Some(restore) = restore {
+                    restore.add_file(Path::new(&path), &mut entry)?;
+                }
+            }
             _ => return Err(invalid("has an entry that is neither a file nor a folder")),
         }
     }
@@ -199,12 +220,14 @@ mod tests {
             std::fs::read(restore.unpacked()?.join(&long))
         };
         assert_eq!(unpacked(&bytes).unwrap(), b"hello");
+        verify(&bytes[..]).unwrap();
         // Behind the checksum there is only padding.
         for at in (0..bytes.len() - 3 * BLOCK_BYTES + 64).step_by(32) {
             assert!(unpacked(&bytes[..at]).is_err(), "cut at {at}");
             let mut changed = bytes.clone();
             changed[at] ^= 1;
             assert!(unpacked(&changed).is_err(), "changed at {at}");
+            assert!(verify(&changed[..]).is_err(), "changed at {at}");
         }
     }
 }

@@ -38,6 +38,10 @@ fn a_cluster_is_restored_from_its_archives() {
     assert!(restore(&archives[0], &nodes[0], &["-replace"]).stderr.contains("stop its node"));
     nodes.iter_mut().for_each(Nsqd::kill);
     assert!(restore(&archives[0], &nodes[0], &[]).stderr.contains("is not empty"));
+    let stranger = Nsqd::prepare(&[]);
+    fs::create_dir_all(stranger.data_path().join("photos")).unwrap();
+    let refused = restore(&archives[0], &stranger, &["-replace", "-discard"]);
+    assert!(refused.stderr.contains("leave out -discard"), "{refused:?}");
     for (node, archive) in nodes.iter_mut().zip(&archives) {
         let restored = restore(archive, node, &["-replace"]);
         assert!(restored.stdout.contains("before-restore.1"), "{restored:?}");
