@@ -14,6 +14,9 @@ use parking_lot::Mutex;
 /// The maximum number of steps that are remembered. The oldest one is dropped first.
 const STEPS_MAX: usize = 64;
 
+/// Most that the clocks of two nodes differ if they are synchronised, in nanoseconds.
+const SKEW_MAX: i64 = 2_000_000_000;
+
 /// One instant on both clocks a broker needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
@@ -94,12 +97,17 @@ pub struct ClockStep {
 }
 
 impl ClockStep {
+    /// How far the clock has moved. It is negative for a step back.
+    const fn size(&self) -> i64 {
+        self.to.saturating_sub(self.from)
+    }
+
     /// A time of publish by the clock after this step.
     fn correct(&self, id: u64, published: i64) -> i64 {
         // An earlier process may have had the right time. Its messages never become older.
         let is_safe = self.to > self.from || published >= self.started;
         if id < self.below_id && published <= self.from && is_safe {
-            published.saturating_add(self.to.saturating_sub(self.from))
+            published.saturating_add(self.size())
         } else {
             published
         }
@@ -130,6 +138,51 @@ impl ClockSteps {
         let steps = self.0.lock();
         let past = steps.iter().filter(|step| step.at <= now.mono);
         past.fold(stamp.timestamp, |published, step| step.correct(stamp.id, published))
+    }
+
+    /// When a message was published, by the clock of `now`, if it may be from a node whose clock
+    /// has not made the last step.
+    pub(crate) fn published_at_any_node(&self, stamp: Stamp, now: Now) -> i64 {
+        let published = self.published(stamp, now);
+        let Some(step) = self.0.lock().last().copied() else { return published };
+        let is_skipped_time = (step.from..step.to).contains(&stamp.timestamp);
+        let corrected = stamp.timestamp.saturating_add(step.size());
+        // A result in the future shows that the step has only caught up with the writer's clock.
+        if is_skipped_time && corrected <= now.wall.saturating_add(SKEW_MAX) {
+            published.max(corrected)
+        } else {
+            published
+        }
+    }
+
+    /// A stored wall time by the present clock. Without a message id, nothing tells on which side
+    /// of a step back it was taken, so it never becomes earlier.
+    pub(crate) fn corrected(&self, wall: i64) -> i64 {
+        let mut corrected = wall;
+        for step in self.0.lock().iter() {
+            if corrected <= step.from {
+                corrected = corrected.saturating_add(step.size()).max(wall);
+            }
+        }
+        corrected
+    }
+
+    /// The earliest stored wall time that may mean `wall` or later by the present clock.
+    pub(crate) fn uncorrected(&self, wall: i64) -> i64 {
+        let mut shown = wall;
+        for step in self.0.lock().iter().rev() {
+            if shown >= step.to {
+                break;
+            }
+            shown = shown.saturating_sub(step.size());
+        }
+        shown.min(wall)
+    }
+
+    /// The length of the last `span` in stored wall times, which includes what steps have skipped.
+    pub fn with_skipped_time(&self, span: Duration, now: Now) -> Duration {
+        let began = now.wall.saturating_sub(i64::try_from(span.as_nanos()).unwrap_or(i64::MAX));
+        Duration::from_nanos(now.wall.abs_diff(self.uncorrected(began)))
     }
 }
 
@@ -223,5 +276,17 @@ mod tests {
             let now = later(set(NOW, by), minutes * MINUTE);
             assert_eq!(drain(&mut topic, "c", now).len(), count, "{by} {minutes}");
         }
+    }
+
+    #[test]
+    fn a_stored_time_follows_a_step_and_its_undoing() {
+        let steps = ClockSteps::default();
+        let step = |from, to| ClockStep { at: NOW.mono, below_id: 0, started: 0, from, to };
+        steps.add(step(100, 1100));
+        assert_eq!([90, 1110].map(|wall| steps.corrected(wall)), [1090, 1110]);
+        assert_eq!([1090, 1110].map(|wall| steps.uncorrected(wall)), [90, 1110]);
+        steps.add(step(1120, 120));
+        assert_eq!([90, 130].map(|wall| steps.corrected(wall)), [90, 130]);
+        assert_eq!([90, 130].map(|wall| steps.uncorrected(wall)), [90, 130]);
     }
 }

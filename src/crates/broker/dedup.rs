@@ -36,7 +36,7 @@ use self::originals::Index;
 use self::retries::StoredMeanwhile;
 pub use self::transfer::{IdSet, RecordIds};
 
-use crate::{KeyExtractor, Now};
+use crate::{ClockSteps, KeyExtractor, Now};
 
 /// A set of ids spans at most this fraction of the window. The oldest set is dropped as a whole, so
 /// ids need no timestamps of their own.
@@ -65,6 +65,7 @@ pub(crate) struct RecordId {
 pub(crate) struct Dedup {
     window: i64,
     ids_max: usize,
+    clock_steps: ClockSteps,
     /// The known ids, with the oldest set first.
     sets: VecDeque<Set>,
     /// See [`KeyExtractor::domains`].
@@ -127,6 +128,10 @@ const fn mono(now: Now) -> i64 {
 }
 
 impl Dedup {
+    pub(crate) fn new(clock_steps: ClockSteps) -> Self {
+        Self { clock_steps, ..Self::default() }
+    }
+
     /// Applies a change of the policies.
     pub(crate) fn configure(
         &mut self,
@@ -229,7 +234,7 @@ impl Dedup {
     /// Remembers an id that was published at this wall time, unless that is too long ago, or
     /// another log, file or node has brought it already. Returns whether it did.
     fn recall_id(&mut self, id: u128, wall: i64, now: Now) -> bool {
-        let age = now.wall.saturating_sub(wall).max(0);
+        let age = now.wall.saturating_sub(self.clock_steps.corrected(wall)).max(0);
         // An id in a much older set belongs to an earlier message, and expires too early.
         let at = mono(now).saturating_sub(age);
         let is_recent = |set: &Set| at.saturating_sub(set.last_at) < self.window / SETS_PER_WINDOW;

@@ -52,6 +52,7 @@ mod device;
 mod disk_reads;
 #[cfg(test)]
 mod edge_tests;
+mod expiry;
 mod export;
 #[cfg(test)]
 mod export_tests;

@@ -74,6 +74,8 @@ pub struct StoredTopic<D: Disk> {
     is_touched: AtomicBool,
     /// Number of rounds in a row without activity.
     quiet_rounds: AtomicU64,
+    /// Whether retained messages need each round, even while the topic is quiet.
+    expires_soon: AtomicBool,
     /// Whether the next compaction of replicated messages includes the newest segments.
     is_thorough: AtomicBool,
     /// Notifies an owner that skips the rounds of idle topics that this topic needs them again.
@@ -192,6 +194,7 @@ impl<D: Disk> StoredTopic<D> {
             has_unsynced_names: AtomicBool::new(false),
             is_touched: AtomicBool::new(true),
             quiet_rounds: AtomicU64::new(0),
+            expires_soon: AtomicBool::new(false),
             is_thorough: AtomicBool::new(false),
             on_activity: OnceLock::new(),
         }
@@ -233,6 +236,7 @@ impl<D: Disk> StoredTopic<D> {
     pub fn is_idle(&self) -> bool {
         !self.is_touched()
             && self.quiet_rounds() > QUIET_ROUNDS_MAX
+            && !self.expires_soon.load(Ordering::Relaxed)
             && !self.needs_rewrite.load(Ordering::Relaxed)
     }
 
@@ -418,7 +422,8 @@ impl<D: Disk> StoredTopic<D> {
         let is_quiet = quiet_rounds == QUIET_ROUNDS_MAX;
         let is_aging =
             quiet_rounds > 0 && quiet_rounds.is_multiple_of(EXPIRY_ROUNDS) && self.lock().ages();
-        if quiet_rounds > 0 && !is_quiet && !is_disk_full && !is_aging {
+        let expires_soon = self.expires_soon.load(Ordering::Relaxed);
+        if quiet_rounds > 0 && !is_quiet && !is_disk_full && !is_aging && !expires_soon {
             return None;
         }
         if is_quiet || is_disk_full {
@@ -429,6 +434,7 @@ impl<D: Disk> StoredTopic<D> {
         self.sweep_key_queues(now);
         self.sync_new_retries(owner);
         let mut is_written = self.save(now, owner);
+        self.expires_soon.store(self.lock().expires_soon(), Ordering::Relaxed);
         let damaged = self.lock().take_damage();
         owner.tell(Notice::Damaged(&damaged));
         self.is_thorough.fetch_or(is_quiet || is_disk_full, Ordering::Relaxed);
@@ -437,7 +443,7 @@ impl<D: Disk> StoredTopic<D> {
             // There may be more to move.
             self.is_touched.fetch_or(!is_quiet, Ordering::Relaxed);
             self.quiet_rounds.fetch_sub(u64::from(is_quiet), Ordering::Relaxed);
-        } else if is_quiet || is_aging {
+        } else if is_quiet || is_aging || expires_soon && quiet_rounds > QUIET_ROUNDS_MAX {
             self.unless_gone(|| self.lock().rest());
         }
         Some(is_written)

@@ -268,6 +268,9 @@ impl<D: Disk> Topic<D> {
         }
         let log = self.logs.get_mut(id).ok_or(PublishError::Exiting)?;
         if !batch.is_empty() {
+            if let Some(retention) = self.limits.rules().retention {
+                log.end_file_if_due(retention, now.mono);
+            }
             let first_id = ids.reserve(batch.len() as u64, now.wall);
             let first = log.records.append(batch, first_id, IdSource::STEP, now.wall)?;
             if batch.has_deferred() {
@@ -275,7 +278,6 @@ impl<D: Disk> Topic<D> {
             }
         }
         let end = log.records.end();
-        log.retention.last = Some(now.mono);
         self.keys.note_stored(batch);
         if let Some(dedup) = &mut self.dedup
             && self.keys.extractor().is_some()
@@ -339,7 +341,6 @@ impl<D: Disk> Topic<D> {
         self.is_exiting
     }
 
-    #[cfg(test)]
     pub(crate) fn settings(&self) -> &Settings {
         &self.settings
     }

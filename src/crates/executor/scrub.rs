@@ -6,9 +6,9 @@ use std::io;
 use std::time::Duration;
 
 use grapevine_hooks::mutant;
-use grapevine_protocol::Moment;
+use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::{Chapter, ChapterState, Input};
-use grapevine_storage::{Disk as _, Position, read_chapter_state};
+use grapevine_storage::{Disk as _, Position, SmallFile, read_chapter_state};
 use parking_lot::Mutex;
 use tracing::{debug, warn};
 
@@ -24,6 +24,10 @@ const STEP_BYTES_MAX: u64 = 1 << 20;
 /// What a step and a chapter cost at least, in bytes. Opening many small files is work too.
 const STEP_COST_MIN: u64 = 32 * 1024;
 const CHAPTER_COST: u64 = 256 * 1024;
+
+/// A pass saves its place after this many periods. Over a large disk it takes days, and would never
+/// get to the last chapters if each restart began it anew.
+const SAVE_PERIODS: u32 = 60;
 
 /// What the scrub has done since the start of the process.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -53,6 +57,10 @@ struct Progress {
     urgent: Option<(Chapter, Position)>,
     /// Bytes that the last call has read beyond its share.
     debt: u64,
+    /// The periods since this pass began or saved its place.
+    unsaved_periods: u32,
+    /// Whether a file has a place in this pass.
+    is_saved: bool,
 }
 
 impl Scrubber {
@@ -86,8 +94,10 @@ impl<H: Host> Executor<'_, H> {
         if progress.regular.is_none()
             && progress.pass_began.is_none_or(|it| now.since(it) >= config.scrub_interval)
         {
-            progress.regular =
-                self.host().replicator().chapter_after(None).map(|it| (it, Position::default()));
+            let saved = if progress.pass_began.is_none() { self.saved_scrub_place() } else { None };
+            progress.is_saved = saved.is_some();
+            let first = saved.or_else(|| self.host().replicator().chapter_after(None));
+            progress.regular = first.map(|it| (it, Position::default()));
             progress.pass_began = Some(now);
         }
         let mut spent = progress.debt;
@@ -108,7 +118,28 @@ impl<H: Host> Executor<'_, H> {
             };
             scrubber.metrics.lock().passes += u64::from(progress.regular.is_none());
         }
+        progress.unsaved_periods += 1;
         progress.debt = spent.saturating_sub(config.scrub_rate);
+        self.save_scrub_place(progress);
+    }
+
+    /// The chapter at which the last process has left a pass. Without it, the pass begins anew.
+    fn saved_scrub_place(self) -> Option<Chapter> {
+        let file = self.host().small_files().read(SmallFile::ScrubPosition).ok()??;
+        let (topic, folder) = str::from_utf8(&file).ok()?.split_once('/')?;
+        Chapter::in_folder(&TopicName::new(topic).ok()?, folder)
+    }
+
+    fn save_scrub_place(self, progress: &mut Progress) {
+        let files = self.host().small_files();
+        match &progress.regular {
+            Some(_) if progress.unsaved_periods < SAVE_PERIODS => return,
+            Some((chapter, _)) => files.save(SmallFile::ScrubPosition, chapter.to_string(), false),
+            None if progress.is_saved => files.remove(SmallFile::ScrubPosition),
+            None => {}
+        }
+        progress.is_saved = progress.regular.is_some();
+        progress.unsaved_periods = 0;
     }
 
     /// Asks for a new save of the state of a chapter, if its file is damaged.

@@ -78,6 +78,8 @@ pub enum Set {
     Gateways,
     /// Bugs of backoff, rejections, crashing jobs and rate limits, found by the scenario `jobs`.
     Jobs,
+    /// Bugs of spans that outlast a process, found by the scenario `year`.
+    Year,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.
@@ -389,6 +391,15 @@ mutants! {
         "a redelivery does not count towards max_rate",
     J06 SkipsWakeOnFreePlace Jobs
         "no consumer is woken when a FIN frees a place of max_in_flight",
+
+    Y01 CountsRetentionFromStart Year
+        "the retention of a log's last file begins anew with each process",
+    Y02 EndsFilesOnlyBySize Year
+        "a slow topic writes to one file, however old its first message is",
+    Y03 ExpiresFileWithOldestMessage Year
+        "a file is removed as soon as the retention of its oldest message is over",
+    Y04 CountsAbsenceFromStart Year
+        "the absence of a node begins anew with each process of the others",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

@@ -11,6 +11,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Position, Span};
 
 use crate::Capacity;
+use crate::absences::TimeAway;
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::known_nodes::KnownNode;
 use crate::replicator::home::StoredRecord;
@@ -122,6 +123,8 @@ pub(crate) enum Payload<'a> {
     Capacity(Capacity),
     /// Whether the sender has retained messages of the topic that the receiver has yet to get.
     HasHistory(bool),
+    /// For how long nodes have been away. Only for nodes that have announced [`ABSENCES_REVISION`].
+    Absences(Vec<(NodeId, TimeAway)>),
 }
 
 /// How well the sender would do as a home.
@@ -192,7 +195,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = CAPACITY_REVISION;
+pub(crate) const REVISION: u32 = ABSENCES_REVISION;
+
+/// The first revision in which nodes tell each other for how long others have been away.
+pub(crate) const ABSENCES_REVISION: u32 = 9;
 
 /// The first revision in which a node announces its [`Capacity`].
 pub(crate) const CAPACITY_REVISION: u32 = 8;

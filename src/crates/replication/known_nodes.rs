@@ -86,6 +86,10 @@ impl KnownNode {
         self.epoch
     }
 
+    pub(crate) const fn version(&self) -> u64 {
+        self.version
+    }
+
     pub(crate) const fn status(&self) -> NodeStatus {
         self.status
     }

@@ -29,6 +29,7 @@
 //! | `held_topics` | the topics whose homes must wait for a node that returns |
 //! | `home_role` | what a node does for a topic that has a home |
 //! | `known_nodes` | the nodes that have joined, and which of them are still expected |
+//! | `absences` | for how long nodes have been away |
 //! | `replicator` | [`Replicator`] |
 //! | `salvage` | [`SalvageJob`], for the records behind a hole in a log |
 //!
@@ -47,6 +48,7 @@
 //! | `handover` | making another node the primary, once consumers have answered |
 //! | `home` | the one node that stores and delivers a topic with `in_order` or `once` |
 //! | `expected` | which absent nodes are expected back |
+//! | `forget` | when an absent node is given up |
 //! | `crashes` | which nodes have crashed, and which do so again and again |
 //! | `hanging` | which nodes count as down because their disk hangs |
 //! | `leave` | what a node that leaves must still hand over |
@@ -85,6 +87,7 @@
 //!   `tests/chaos/one-queue`.
 //! - A publish does not pay for idle topics: `replicator/idle_tests.rs`.
 
+mod absences;
 mod capacity;
 mod chapter;
 mod cluster_settings;

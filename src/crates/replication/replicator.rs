@@ -22,6 +22,7 @@ pub(crate) mod ending;
 pub(crate) mod expected;
 pub(crate) mod export;
 pub(crate) mod failover;
+mod forget;
 pub(crate) mod handover;
 pub(crate) mod hanging;
 pub(crate) mod home;
@@ -79,6 +80,7 @@ use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
 use self::report::{Metrics, Unreplicated};
 use self::stream::Stream;
+use crate::absences::Absences;
 use crate::capacity::CapacityAccount;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::cluster_settings::ClusterSettings;
@@ -101,6 +103,7 @@ pub struct Replicator {
     /// When this node first got a list of members.
     members_since: Option<Moment>,
     nodes: KnownNodes,
+    absences: Absences,
     /// Whether gossip has reached the cluster, or knows that this node is its first one.
     has_found_cluster: bool,
     /// Until when this node may replace another one, because it has started on an empty disk.
@@ -171,6 +174,7 @@ impl Replicator {
             silent_since: BTreeMap::new(),
             members_since: None,
             nodes,
+            absences: Absences::default(),
             has_found_cluster: false,
             new_until: None,
             met_while_new: BTreeSet::new(),
@@ -358,6 +362,7 @@ impl Replicator {
         self.members = Some(members);
         self.members_since.get_or_insert(now);
         self.replace_predecessors(now);
+        self.count_absences(now);
     }
 
     fn stream_opened(&mut self, now: Moment, node: NodeId, epoch: u64) {
@@ -367,6 +372,7 @@ impl Replicator {
         self.hanging.forget(node);
         self.stream_lost(now, node);
         self.gone.remove(&node);
+        self.absences.end(node);
         self.silent_since.remove(&node);
         self.streams.insert(node, Stream::new(epoch));
         self.note_running(node, epoch);

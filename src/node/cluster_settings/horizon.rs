@@ -28,6 +28,7 @@ pub(crate) async fn run(registry: Arc<Registry>, has_messages_away: impl Fn() ->
         // An emptying keeps the dedup ids from before it away, for as long as these would count.
         let longest_once = registry.policies().iter().filter_map(|it| it.rules.once).max();
         let age = forget_after.max(longest_once.unwrap_or_default());
+        let age = registry.settings().clock_steps.with_skipped_time(age, registry.now());
         let horizon = registry.with_settings(move |executor| executor.review_settings(age)).await;
         // This node first gets the entries of all others, and then all others get these.
         if let Some(horizon) = horizon.flatten()

@@ -161,7 +161,8 @@ impl Dedup {
     /// Prepares a search for the ids that are in a log but not in the files.
     pub(crate) fn search(&self, source: Source, now: Now) -> Search {
         let covered = self.files.as_ref().and_then(|files| files.covered.get(&source)).copied();
-        Search { covered, since: now.wall.saturating_sub(self.window), ids_max: self.ids_max }
+        let since = self.clock_steps.uncorrected(now.wall.saturating_sub(self.window));
+        Search { covered, since, ids_max: self.ids_max }
     }
 
     /// Remembers the result of that search, which replaces any earlier result for the log.

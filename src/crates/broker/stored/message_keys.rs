@@ -72,7 +72,7 @@ impl<D: Disk> StoredTopic<D> {
             return Ok(());
         }
         let lines = core.safe_ids(now);
-        let window = core.dedup_window();
+        let window = core.settings().clock_steps.with_skipped_time(core.dedup_window(), now);
         let ids_max = core.ids_max();
         drop(core);
         if is_void {

@@ -22,7 +22,8 @@ impl<D: Disk> Topic<D> {
         };
         let ids_max = self.ids_max();
         let extractor = self.keys.extractor().map(Arc::as_ref);
-        self.dedup.get_or_insert_default().configure(window, ids_max, extractor);
+        let new = || Box::new(Dedup::new(self.settings.clock_steps.clone()));
+        self.dedup.get_or_insert_with(new).configure(window, ids_max, extractor);
         if !had_ids {
             self.forget_ids();
         }

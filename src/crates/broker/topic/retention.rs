@@ -2,17 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::ControlFlow;
+use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{
-    ChapterName, Disk, LogId, Position, RETAINED, Ranges, Record, SegmentInfo,
-};
+use grapevine_storage::{ChapterName, Disk, LogId, Position, RETAINED, Ranges, SegmentInfo};
 
 use crate::Topic;
 use crate::chapter::{ChapterInfo, Role};
-use crate::clock::{Now, Stamp};
+use crate::clock::Now;
+use crate::expiry::{AgeLimit, Expiry};
+use crate::limits::Head;
+use crate::topic::gauge::first_at;
 use crate::topic_log::TopicLog;
+
+/// An idle topic with a shorter retention is checked in each round. The usual minute between two
+/// checks would be too much of it.
+const SHORT_RETENTION: Duration = Duration::from_secs(3600);
 
 /// The retention state of one log.
 #[derive(Debug, Default)]
@@ -21,10 +26,9 @@ pub(crate) struct Retention {
     given_up: Position,
     /// Chapters have copies of the records before this position.
     exported: Position,
-    /// The last position whose publish time was read, and that time.
-    next: Option<(Position, Stamp)>,
-    /// The time of the last publish, or of the first check after a start.
-    pub(crate) last: Option<Moment>,
+    /// The first record of the file that a full disk would give up next.
+    oldest: Option<Head>,
+    expiry: Expiry,
     /// The first message that retention keeps, if there is a policy.
     pub(crate) from: Option<Position>,
 }
@@ -32,9 +36,6 @@ pub(crate) struct Retention {
 impl<D: Disk> Topic<D> {
     /// The position of the first message that must be kept. All messages before `floor` are
     /// finished.
-    ///
-    /// A file is removed when the first message after it is too old. The newest file is removed
-    /// when the last publish is too old.
     pub(crate) fn retained_from(&mut self, id: LogId, floor: Position, now: Now) -> Position {
         mutant!(IgnoresRetention, return floor);
         let Some(log) = self.logs.get_mut(id) else { return floor };
@@ -44,25 +45,25 @@ impl<D: Disk> Topic<D> {
             log.retention.from = None;
             return floor;
         };
-        let until = now.wall.saturating_sub(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
-        let segments = log.records.segments();
-        let end = log.records.end();
-        let last = *log.retention.last.get_or_insert(now.mono);
-        let mut kept = segments.first().map_or_else(|| log.records.start(), |first| first.first);
-        for segment in segments.iter().skip(1) {
-            match log.published_at(segment.first) {
-                Some(stamp) if self.settings.clock_steps.published(stamp, now) <= until => {
-                    kept = segment.first
-                }
-                Some(_) | None => break,
-            }
-        }
-        if now.mono.since(last) >= time {
-            kept = end;
+        let limit = AgeLimit::new(time, now, &self.settings.clock_steps);
+        let mut kept = log.retention.expiry.first_retained(&mut log.records, limit);
+        // Other logs may keep the topic from ever being quiet, which would free this file too.
+        if kept == log.records.end() {
+            log.records.give_up_last();
         }
         kept = kept.max(log.retention.given_up).max(log.retention.exported);
         log.retention.from = Some(kept);
         kept.min(floor)
+    }
+
+    /// Whether retained messages would go too late if the topic's rounds were skipped.
+    pub(crate) fn expires_soon(&self) -> bool {
+        let Some(retention) = self.limits.rules().retention else { return false };
+        let mut retaining = self.logs.iter().filter(|(_, log)| log.retention.from.is_some());
+        retaining.any(|(id, log)| {
+            log.retention.expiry.is_behind()
+                || retention < SHORT_RETENTION && log.records.start() < self.floor(id)
+        })
     }
 
     /// Whether the topic retains messages. They belong in chapters then, even without replicas,
@@ -185,7 +186,8 @@ impl<D: Disk> Topic<D> {
             let log = self.logs.get_mut(id)?;
             let from = log.retention.from?.max(log.retention.given_up);
             let oldest = log.records.segments().into_iter().find(|segment| segment.end > from)?;
-            let message = log.published_at(oldest.first).map_or(0, |stamp| stamp.id);
+            let stamp = first_at(&mut log.records, oldest.first, &mut log.retention.oldest);
+            let message = stamp.map_or(0, |stamp| stamp.id);
             (oldest.first < log.history_end(floor)).then_some((message, id, oldest))
         });
         files.min_by_key(|(message, ..)| *message)
@@ -226,30 +228,15 @@ impl<D: Disk> TopicLog<D> {
         if is_retained { floor } else { self.free_below(floor) }
     }
 
-    /// The id and timestamp of the first message from `position` on, or `None` if none can be read
-    /// there.
-    fn published_at(&mut self, position: Position) -> Option<Stamp> {
-        if let Some((known, at)) = self.retention.next
-            && known == position
-        {
-            return Some(at);
-        }
-        let mut found = None;
-        let end = self.records.end().seq;
-        let read = self.records.read(position, end, &mut |record: Record<'_>| {
-            found = Some(Stamp::of(&record));
-            ControlFlow::Break(())
-        });
-        let at = found.filter(|_| read.is_ok())?;
-        self.retention.next = Some((position, at));
-        Some(at)
+    /// Ends the last file before an append, if it has had its share of the `retention`.
+    pub(crate) fn end_file_if_due(&mut self, retention: Duration, now: Moment) {
+        self.retention.expiry.roll_if_due(&mut self.records, retention, now);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::Duration;
 
     use grapevine_storage::{Disk as _, MemoryDisk};
 
@@ -258,7 +245,7 @@ mod tests {
     use crate::edge_tests::{
         BY, MINUTE, NOW, channel, consumer, drain, later, publish_at, seek, topic_named,
     };
-    use crate::{IdSource, Pattern, Policies, Policy, Rules, Target};
+    use crate::{ClockStep, IdSource, Pattern, Policies, Policy, Rules, Target};
 
     /// A topic that keeps finished messages for ten minutes.
     fn topic_on(disk: &MemoryDisk) -> Topic<MemoryDisk> {
@@ -336,5 +323,56 @@ mod tests {
         save(&mut topic, NOW);
         assert_eq!((topic.logs.own.records.segments().len(), topic.oldest_history()), (1, None));
         assert_eq!(drain(&mut topic, "c", NOW), ["waits"]);
+    }
+
+    #[test]
+    fn a_slow_topic_keeps_each_message_for_its_time_and_at_most_a_quarter_longer() {
+        for minutes_between in [1, 3, 9] {
+            let mut topic = topic_on(&MemoryDisk::default());
+            let ids = IdSource::new(1, 0);
+            for minute in 0..40_u32 {
+                let now = later(NOW, minute * MINUTE);
+                if minute.is_multiple_of(minutes_between) {
+                    publish_at(&mut topic, &ids, &["x"], now);
+                }
+                drain(&mut topic, "c", now);
+                save(&mut topic, now);
+                let of_age = |age: u32| (minute + 1).saturating_sub(age).div_ceil(minutes_between);
+                let removed = topic.logs.own.records.start().seq as u32;
+                assert!((of_age(12)..=of_age(10)).contains(&removed), "{removed} at {minute}");
+            }
+        }
+    }
+
+    /// Whether a process finds a message of [`NOW`] expired, which another one has stored.
+    fn is_expired_at_first_sight(uptime: Duration, wall: i64, step: Option<ClockStep>) -> bool {
+        let mut topic = topic_on(&MemoryDisk::default());
+        publish_at(&mut topic, &IdSource::new(1, 0), &["x"], NOW);
+        topic.logs.own.retention = Retention::default();
+        if let Some(step) = step {
+            topic.settings().clock_steps.add(step);
+        }
+        let end = topic.end_of(LogId::OWN);
+        topic.retained_from(LogId::OWN, end, Now { mono: Moment::default() + uptime, wall }) == end
+    }
+
+    #[test]
+    fn a_new_process_counts_from_the_publish_once_its_clock_has_had_time_to_be_set() {
+        let wall = |minutes: u32| later(NOW, minutes * MINUTE).wall;
+        assert!(!is_expired_at_first_sight(MINUTE, wall(9), None));
+        assert!(is_expired_at_first_sight(MINUTE, wall(10), None));
+        assert!(!is_expired_at_first_sight(Duration::from_secs(5), wall(1000), None));
+    }
+
+    #[test]
+    fn a_jump_of_the_clock_ages_no_message_from_before_it_or_from_a_node_without_it() {
+        const DAY: i64 = 86_400_000_000_000;
+        for from in [NOW.wall + 1, NOW.wall - 1] {
+            let at = Moment::default();
+            let step = ClockStep { at, below_id: u64::MAX, started: from, from, to: from + DAY };
+            let wall = |minutes: u32| later(NOW, minutes * MINUTE).wall + DAY;
+            assert!(!is_expired_at_first_sight(MINUTE, wall(9), Some(step)));
+            assert!(is_expired_at_first_sight(MINUTE, wall(10), Some(step)));
+        }
     }
 }

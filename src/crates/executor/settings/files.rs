@@ -16,6 +16,7 @@ impl<H: Host> Executor<'_, H> {
     pub fn save_settings(self) {
         self.save_homes();
         self.save_nodes();
+        self.save_absences();
         if let Some(_changing) = self.state().settings().changing.try_lock_for(Duration::ZERO) {
             self.write_settings();
         }
@@ -32,6 +33,7 @@ impl<H: Host> Executor<'_, H> {
     /// Waits for the entries that are being applied. The node has begun to stop, and takes no more.
     pub(crate) fn close_settings(self) {
         drop(self.state().settings().changing.lock());
+        self.host().replicator().save_absences_soon();
         self.save_settings();
     }
 
@@ -42,6 +44,15 @@ impl<H: Host> Executor<'_, H> {
         host.small_files().stage(SmallFile::ExpectedNodes, text, host.is_fsync());
         drop(replicator);
         host.small_files().flush(SmallFile::ExpectedNodes);
+    }
+
+    fn save_absences(self) {
+        let host = self.host();
+        let mut replicator = host.replicator();
+        let Some(text) = replicator.take_unsaved_absences() else { return };
+        host.small_files().stage(SmallFile::Absences, text, host.is_fsync());
+        drop(replicator);
+        host.small_files().flush(SmallFile::Absences);
     }
 
     /// Notes that this node compares its settings with another one. Call it before it takes any.
@@ -94,6 +105,12 @@ impl<H: Host> Executor<'_, H> {
             SharedText::Lost => "",
         };
         self.host().replicator().restore_nodes(text, addresses);
+        // If these are lost, absent nodes are only remembered for longer.
+        if let SharedText::Intact(text) =
+            self.host().small_files().read_shared(SmallFile::Absences)?
+        {
+            self.host().replicator().restore_absences(&text);
+        }
         Ok(saved == SharedText::Lost)
     }
 }

@@ -82,14 +82,6 @@ impl Replicator {
         self.config.repair_after.checked_sub(absence).filter(|left| !left.is_zero())
     }
 
-    /// Whether this node has given up on the disk of `node`. A node that was drained or replaced
-    /// may still come back with old replicas, so finished chapters are remembered for it.
-    pub(super) fn is_forgotten(&self, now: Moment, node: NodeId) -> bool {
-        let is_long = self.absence_of(now, node) >= Some(self.config.forget_after);
-        !self.streams.contains_key(&node)
-            && (is_long || self.nodes.status(node) == NodeStatus::Forgotten)
-    }
-
     /// The other nodes that are expected and do not drain, whether they run or not.
     pub(super) fn staying_nodes(&self, now: Moment) -> impl Iterator<Item = NodeId> {
         let stays = move |node: &NodeId| {

@@ -427,10 +427,15 @@ impl Replicator {
         }
         let forget_after = self.config.forget_after;
         self.homes.forget_absent_nodes(now, forget_after);
+        // A home passes its missing nodes on, and each new process would count from its start.
+        let known = self.nodes.iter().map(|(node, _)| node);
+        let forgotten = Vec::from_iter(known.filter(|node| self.is_forgotten(now, *node)));
         let mut topics = self.homes.topics();
         for topic in &topics {
             if let Some(home) = self.homes.get_mut(topic) {
-                home.missing.retain(|_, missing| now.since(missing.since()) < forget_after);
+                home.missing.retain(|node, missing| {
+                    now.since(missing.since()) < forget_after && !forgotten.contains(node)
+                });
             }
         }
         topics.retain(|topic| self.is_home_unused(now, topic));

@@ -108,6 +108,7 @@ impl Replicator {
         if *chapter.topic == *REVISION_TOPIC {
             stream.revision = chapter.number;
             self.send_all_nodes(from);
+            self.send_absences(from);
             self.announce_capacity(from);
             self.announce_all_history(from);
             self.node_reached(now, from, &HeldTopics::of_greeting(&payload));
@@ -212,6 +213,7 @@ impl Replicator {
         match payload {
             Payload::Leaving(is_leaving) => self.receive_leaving(from, is_leaving),
             Payload::Nodes(entries) => self.receive_nodes(now, from, entries)?,
+            Payload::Absences(absences) => self.receive_absences(absences)?,
             Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
 
             Payload::Capacity(capacity) => self.receive_capacity(from, capacity),

@@ -133,6 +133,30 @@ fn a_node_is_missed_beyond_forget_after_until_it_is_back_or_an_operator_forgets_
 }
 
 #[test]
+fn an_absence_outlasts_the_processes_and_the_machines_that_have_seen_it_begin() {
+    let mut nodes = Nodes::new(2, Config { forget_after: A_WHILE, ..Config::default() });
+    let run = |nodes: &mut Nodes, seconds| {
+        for _ in 0..seconds {
+            nodes.run(Duration::from_secs(1));
+            nodes.tell_members();
+        }
+    };
+    run(&mut nodes, 1);
+    nodes.kill(1);
+    run(&mut nodes, 8);
+    nodes.kill(0);
+    nodes.start(0);
+    run(&mut nodes, 8);
+    let new = nodes.add_at(2);
+    for is_forgotten in [false, true] {
+        run(&mut nodes, 3);
+        for index in [0, new] {
+            assert_eq!(nodes.core(index).is_forgotten(nodes.now(), NodeId(1)), is_forgotten);
+        }
+    }
+}
+
+#[test]
 fn a_node_that_the_drained_one_does_not_reach_learns_of_the_drain_from_another() {
     let mut nodes = Nodes::new(3, Config::default());
     nodes.run(Duration::from_secs(1));

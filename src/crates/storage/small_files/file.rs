@@ -3,6 +3,8 @@
 /// A file that describes the node or its cluster, and that is always written whole.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum SmallFile {
+    /// For how long other nodes have been away.
+    Absences,
     /// The last steps of the wall clock.
     ClockSteps,
     /// The queues that were created, emptied or deleted in the whole cluster.
@@ -45,6 +47,8 @@ pub enum SmallFile {
     RecentSettings,
     /// The replication factors that operators have set.
     ReplicationFactors,
+    /// The chapter at which a long pass of the scrub goes on.
+    ScrubPosition,
     /// The prefix for the cluster name of a copy that must stay apart from its original.
     SeparateCluster,
     /// The time before which the cluster has dropped the settings that end something.
@@ -57,7 +61,8 @@ pub enum SmallFile {
 
 impl SmallFile {
     /// All of them, in the order above.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 27] = [
+        Self::Absences,
         Self::ClockSteps,
         Self::ClusterChanges,
         Self::ClusterId,
@@ -79,6 +84,7 @@ impl SmallFile {
         Self::PolicyFileText,
         Self::RecentSettings,
         Self::ReplicationFactors,
+        Self::ScrubPosition,
         Self::SeparateCluster,
         Self::SettingsHorizon,
         Self::Starts,
@@ -88,6 +94,7 @@ impl SmallFile {
     /// Its name in the data path.
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Absences => "absences",
             Self::ClockSteps => "clock-steps",
             Self::ClusterChanges => "cluster-changes",
             Self::ClusterId => "cluster.id",
@@ -109,6 +116,7 @@ impl SmallFile {
             Self::PolicyFileText => "policies.file",
             Self::RecentSettings => "recent-settings",
             Self::ReplicationFactors => "replicas-of-topics",
+            Self::ScrubPosition => "scrub-position",
             Self::SeparateCluster => "separate-cluster",
             Self::SettingsHorizon => "settings-horizon",
             Self::Starts => "starts",
@@ -122,7 +130,8 @@ impl SmallFile {
     /// its copy, and the outdated copy would count after the next upgrade.
     pub const fn has_checksum(self) -> bool {
         match self {
-            Self::ClusterChanges
+            Self::Absences
+            | Self::ClusterChanges
             | Self::ClusterId
             | Self::ClusterPauses
             | Self::DroppedRecords
@@ -145,6 +154,7 @@ impl SmallFile {
             | Self::LastAlive
             | Self::MemberSince
             | Self::NodeId
+            | Self::ScrubPosition
             | Self::SeparateCluster
             | Self::Starts => false,
         }

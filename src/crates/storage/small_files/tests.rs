@@ -24,7 +24,7 @@ fn the_files_have_the_names_and_the_copies_that_dd3dc62_expects() {
     }
     assert_eq!(
         disk.list().unwrap().join(" "),
-        "clock-steps cluster-changes cluster-changes.checked \
+        "absences absences.checked clock-steps cluster-changes cluster-changes.checked \
          cluster-pauses cluster-pauses.checked cluster.id cluster.id.checked disk-check drain \
          dropped-records dropped-records.checked \
          expected-nodes expected-nodes.checked gossip.address \
@@ -32,7 +32,7 @@ fn the_files_have_the_names_and_the_copies_that_dd3dc62_expects() {
          gossip.peers homes homes.checked last-alive member-since node.id pauses-and-deletions \
          pauses-and-deletions.checked policies policies.checked policies.file \
          policies.file.checked recent-settings recent-settings.checked replicas-of-topics \
-         replicas-of-topics.checked separate-cluster \
+         replicas-of-topics.checked scrub-position separate-cluster \
          settings-horizon settings-horizon.checked starts stopped-nodes \
          stopped-nodes.checked"
     );

@@ -90,6 +90,7 @@ struct Node {
     /// Its address, if that is not its own, and its file of expected nodes.
     address: Option<usize>,
     saved_nodes: String,
+    saved_absences: String,
     homes: HomeState,
 }
 
@@ -204,6 +205,7 @@ impl Nodes {
         let epoch = node.epoch;
         let mut core = Replicator::new(me, epoch, self.config);
         core.restore_nodes(&node.saved_nodes, vec![format!("n{}", node.address.unwrap_or(index))]);
+        core.restore_absences(&node.saved_absences);
         for (chapter, disk) in &node.files.disks {
             let state = disk.read(CHAPTER_STATE_FILE).unwrap();
             let state = state.and_then(|bytes| ChapterState::decode(&bytes));
@@ -231,6 +233,11 @@ impl Nodes {
 
     pub(crate) fn kill(&mut self, index: usize) {
         self.save_homes(index);
+        if let Some(saved) =
+            self.nodes[index].core.as_mut().and_then(Replicator::take_unsaved_absences)
+        {
+            self.nodes[index].saved_absences = saved;
+        }
         if let Some(saved) =
             self.nodes[index].core.take().and_then(|mut it| it.take_unsaved_nodes())
         {
