@@ -22,6 +22,7 @@
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
 //! | `procedures` | with `procedures`: the operator's steps |
 //! | `requests` | with `cluster_requests`: what operators have asked of all nodes |
+//! | `year` | with `week`: the rules Y1 to Y3 |
 //! | `named` | topics by name with real policies, which the ledgers do not follow |
 //! | `observer`, `redundancy` | what clients see and how many replicas there are, for the results |
 //!
@@ -48,6 +49,7 @@ pub(crate) mod requests;
 pub(crate) mod store;
 pub(crate) mod streams;
 pub(crate) mod syncs;
+pub(crate) mod year;
 
 #[cfg(test)]
 mod tests;
@@ -64,7 +66,7 @@ use grapevine_storage::Mode;
 use serde::Serialize;
 
 use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, NamedTopic, Plan};
-use crate::rng::Domain;
+use crate::rng::{Domain, Draw};
 use clients::{Clients, Consumer};
 use forwarding::Forwarding;
 use gateways::Gateways;
@@ -83,6 +85,7 @@ use replication::ReplicaLedger;
 use requests::RequestLedger;
 use store::Store;
 use streams::Streams;
+use year::Year;
 
 /// What the brokers of a run have done, in numbers.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -204,6 +207,8 @@ pub(crate) struct Brokers {
     pub(crate) named: Option<NamedTopics>,
     pub(crate) operator: Operator,
     pub(crate) requests: RequestLedger,
+    /// Set in a run with `week`.
+    pub(crate) year: Option<Year>,
     pub(crate) observer: Observer,
     pub(crate) redundancy: Redundancy,
     pub(crate) forwarding: Forwarding,
@@ -261,6 +266,7 @@ impl Brokers {
             named: deployment.map(|it| NamedTopics::new(plan, it)),
             operator: Operator::default(),
             requests: RequestLedger::default(),
+            year: broker.has_weeks().then(|| Year::new(broker.week)),
             observer: Observer::default(),
             redundancy: Redundancy::default(),
             forwarding: Forwarding::default(),
@@ -276,7 +282,7 @@ impl Brokers {
             dead_ids: Vec::new(),
             reused_ids: Vec::new(),
             seed: plan.seed,
-            open_by: crate::world::nanos(until),
+            open_by: if broker.has_weeks() { 0 } else { crate::world::nanos(until) },
             rules,
             plan: broker,
         }))
@@ -380,12 +386,23 @@ impl Brokers {
                 config: Config {
                     takeover_after: self.plan.takeover_after,
                     repair_after: self.plan.repair_after,
+                    forget_after: match self.plan.has_weeks() {
+                        true => self.plan.week * year::FORGET_WEEKS,
+                        false => Config::default().forget_after,
+                    },
                     is_fsync: self.is_fsync(),
                     min_replicas: u8::try_from(self.plan.min_replicas).unwrap_or(u8::MAX),
                     ..Config::default()
                 },
             }),
         }
+    }
+
+    /// The topic of a publish of the random load.
+    pub(crate) fn topic_of_publish(&self, draw: Draw) -> u32 {
+        let tenant = self.year.as_ref().and_then(Year::newest_tenant);
+        let topic = draw.pick(1, self.topics as usize + usize::from(tenant.is_some())) as u32;
+        tenant.filter(|_| topic == self.topics).unwrap_or(topic)
     }
 
     /// When producers begin to publish a topic at a node (ns of the run). Topics begin all through
@@ -481,6 +498,7 @@ pub(crate) const PROCEDURE: u64 = 10;
 pub(crate) const CLUSTER_REQUEST: u64 = 11;
 pub(crate) const SESSION: u64 = 12;
 pub(crate) const JOB: u64 = 13;
+pub(crate) const WEEK: u64 = 14;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

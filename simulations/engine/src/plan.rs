@@ -323,6 +323,10 @@ pub struct BrokerPlan {
     /// Whether an operator follows the manual's procedures, one right after the other.
     #[serde(default, skip_serializing_if = "is_default")]
     pub procedures: bool,
+    /// The length of a week, if the run stands for months of a cluster's life. The procedures then
+    /// follow that calendar.
+    #[serde(default, skip_serializing_if = "Duration::is_zero")]
+    pub week: Duration,
     /// `None`: each node stores and delivers what its own publishers send.
     #[serde(default, skip_serializing_if = "is_default")]
     pub homes: Option<HomePolicy>,
@@ -353,7 +357,16 @@ impl BrokerPlan {
 
     /// Whether operators change queues during the run.
     pub(crate) const fn has_requests(&self) -> bool {
-        self.operations > 0.0 || self.cluster_requests > 0.0
+        self.operations > 0.0 || self.has_cluster_settings()
+    }
+
+    /// Whether operators make requests to the whole cluster, so that nodes exchange settings.
+    pub(crate) const fn has_cluster_settings(&self) -> bool {
+        self.cluster_requests > 0.0 || self.has_weeks()
+    }
+
+    pub(crate) const fn has_weeks(&self) -> bool {
+        !self.week.is_zero()
     }
 
     /// Whether the nodes look for the homes of their topics.

@@ -339,6 +339,8 @@ pub enum SetName {
     Gateways,
     /// Bugs of backoff, rejections, crashing jobs and delivery limits, for the scenario jobs
     Jobs,
+    /// Bugs of spans that outlast a process, for the scenario year
+    Year,
     /// All bugs that need no brokers
     All,
 }

@@ -80,6 +80,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Disks => &[Set::Disks],
             SetName::Gateways => &[Set::Gateways],
             SetName::Jobs => &[Set::Jobs],
+            SetName::Year => &[Set::Year],
             SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };
         return Ok(sets.iter().flat_map(|&set| Mutant::on(set)).collect());

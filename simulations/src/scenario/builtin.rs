@@ -50,6 +50,7 @@ builtins! {
     "ordinary-day"
     "gateways"
     "jobs"
+    "year"
 }
 
 /// All built-in scenarios, in display order.

@@ -11,7 +11,7 @@ use super::nodes::NodeSet;
 use crate::plan::{BrokerPlan, Deployment, Durability, NamedTopic, NodeSettings};
 
 /// The keys of the random load, with what takes their place.
-const OF_RANDOM_LOAD: [(&str, &str); 16] = [
+const OF_RANDOM_LOAD: [(&str, &str); 17] = [
     ("publish", "give each topic a rate"),
     ("channels", "name the channels of each topic"),
     ("body_bytes", "set it for each topic"),
@@ -22,6 +22,7 @@ const OF_RANDOM_LOAD: [(&str, &str); 16] = [
     ("operations", "no operator changes them"),
     ("cluster_requests", "no operator changes them"),
     ("procedures", "use [[fault]] for what an operator does"),
+    ("week", "use [[fault]] for what an operator does"),
     ("reject", "their consumers reject nothing"),
     ("poison", "their consumers do not crash"),
     ("backoff", "their deliveries are not paced"),

@@ -321,6 +321,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         1 => (seconds(2), seconds(3), BrokerPlan::FIRST_REPAIR_AFTER),
         _ => crate::plan::node_timeouts(),
     };
+    let week = table.or("week", seconds(0));
     BrokerPlan {
         durability: variant(&table.get("durability"), &Durability::ANY)
             .unwrap_or(Durability::Kernel),
@@ -345,7 +346,8 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         operations: table.or("operations", 0.0),
         cluster_requests: table.or("cluster_requests", 0.0),
         hands_over: table.get("hands_over").flag().unwrap_or(false),
-        procedures: table.get("procedures").flag().unwrap_or(false),
+        procedures: table.get("procedures").flag().unwrap_or(false) || !week.is_zero(),
+        week,
         homes: variant(&table.get("homes"), &HomePolicy::ANY),
         gateway: table.get("gateway").flag().unwrap_or(false),
         jobs: crate::plan::JobPlan {

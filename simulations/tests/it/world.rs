@@ -356,6 +356,7 @@ fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
         drain_on_stop: Duration::ZERO,
         hands_over: false,
         procedures: false,
+        week: Duration::ZERO,
         homes: None,
         deployment: None,
         repair_after: BrokerPlan::FIRST_REPAIR_AFTER,

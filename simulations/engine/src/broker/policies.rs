@@ -22,6 +22,10 @@ pub(crate) fn of_plan(plan: &BrokerPlan) -> Rules {
     let rules = plan.homes.map_or_else(|| rules(plan.policy), of_homes);
     let jobs = plan.jobs;
     Rules {
+        retention: plan
+            .has_weeks()
+            .then(|| plan.week * super::year::RETENTION_WEEKS)
+            .or(rules.retention),
         max_attempts: if jobs.poison > 0.0 { Some(3) } else { rules.max_attempts },
         backoff: Backoff::new(&[jobs.backoff, 2 * jobs.backoff])
             .filter(|_| !jobs.backoff.is_zero()),

@@ -19,6 +19,8 @@ pub(crate) enum Procedure {
     /// The machine is lost for good.
     Forget(usize),
     RollingRestart(Vec<usize>),
+    /// A rolling restart by a supervisor that does not wait for a clean stop.
+    RollingKill(Vec<usize>),
     RaiseFactor,
 }
 
@@ -27,6 +29,7 @@ pub(crate) enum Procedure {
 pub(crate) enum Step {
     Drain(usize),
     Stop(usize),
+    Kill(usize),
     AwaitEnd(usize),
     Start(usize),
     Wipe { node: usize, keeps_address: bool },
@@ -40,6 +43,7 @@ impl Step {
         match self {
             Self::Drain(node)
             | Self::Stop(node)
+            | Self::Kill(node)
             | Self::AwaitEnd(node)
             | Self::Start(node)
             | Self::Wipe { node, .. }
@@ -68,6 +72,10 @@ impl Procedure {
             }
             Self::RollingRestart(nodes) => {
                 let restart = |node| [Stop(node), AwaitEnd(node), Start(node), AwaitReplicas];
+                nodes.into_iter().flat_map(restart).collect()
+            }
+            Self::RollingKill(nodes) => {
+                let restart = |node| [Step::Kill(node), Start(node), AwaitReplicas];
                 nodes.into_iter().flat_map(restart).collect()
             }
             Self::RaiseFactor => vec![Step::RaiseFactor, AwaitReplicas],

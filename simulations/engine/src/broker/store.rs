@@ -109,6 +109,15 @@ impl Store {
         self.content.topics.remove(&topic);
     }
 
+    /// The size of all files.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.content.disks().map(MemoryDisk::bytes).sum()
+    }
+
+    pub(crate) fn file_count(&self) -> usize {
+        self.content.disks().map(|disk| disk.list().unwrap_or_default().len()).sum()
+    }
+
     pub(crate) const fn is_full(&self) -> bool {
         self.is_full
     }

@@ -201,7 +201,10 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
 /// The highest `max_rate` and `max_in_flight`.
 const DELIVERY_LIMIT_MAX: usize = 1_000_000;
 
-fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 23] {
+/// Limits of `broker.week`. A shorter week would be over before its restarts.
+const WEEKS: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(7 * 24 * 3600));
+
+fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 24] {
     use Amount::{Count, Rate, Share, Span};
     let BrokerPlan { publish, deferred, requeue, timeout, .. } = *broker;
     // Named topics have replication factors of their own.
@@ -226,6 +229,7 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 23] {
         ("broker.takeover_after", Span(broker.takeover_after, DEFERRALS)),
         ("broker.repair_after", Span(broker.repair_after, DEFERRALS)),
         ("broker.sync_time", Span(broker.sync_time, DEFERRALS)),
+        ("broker.week", Span(broker.week, if broker.has_weeks() { WEEKS } else { DEFERRALS })),
         ("broker.zones", Count(broker.zones, CLIENTS_MAX)),
         ("broker.operations", Rate(broker.operations)),
         ("broker.cluster_requests", Rate(broker.cluster_requests)),

@@ -47,6 +47,7 @@ mod sickness;
 mod stops;
 mod streams;
 mod syncs;
+mod year;
 
 /// Moves a broker's clock into the years in which message ids follow it, as they do at real nodes.
 /// After lost power nothing else keeps new ids apart from those in chapters that the topic still
@@ -69,6 +70,7 @@ impl World<'_> {
         let has_named_topics = brokers.named.is_some();
         let has_gateways = brokers.plan.gateway;
         let has_procedures = brokers.plan.procedures;
+        let week = brokers.plan.week;
         let has_cluster_requests = brokers.plan.cluster_requests > 0.0;
         if brokers.is_replicated() && brokers.plan.operations > 0.0 {
             self.broker_after(Duration::ZERO, BrokerEvent::Operation { number: 0 });
@@ -76,7 +78,9 @@ impl World<'_> {
         if has_cluster_requests {
             self.broker_after(settings::FIRST_AT, BrokerEvent::ClusterRequest { number: 0 });
         }
-        if has_procedures {
+        if !week.is_zero() {
+            self.broker_after(week, BrokerEvent::Week { number: 0 });
+        } else if has_procedures {
             self.broker_after(procedures::FIRST_AT, BrokerEvent::Procedure);
         }
         if has_gateways {
@@ -184,6 +188,7 @@ impl World<'_> {
             BrokerEvent::Lost { of } => self.stream_lost(b, index, of as usize)?,
             // These may end or start a process, which needs the brokers in their place.
             BrokerEvent::StopStep | BrokerEvent::Procedure => {}
+            BrokerEvent::Week { number } => self.end_week(b, number)?,
             BrokerEvent::Rot { fault } => self.rot(b, fault),
             BrokerEvent::Operation { number } => self.operate(b, number)?,
             BrokerEvent::ClusterRequest { number } => self.request_of_cluster(b, number)?,
@@ -222,7 +227,7 @@ impl World<'_> {
         let draw = b.rng.draw(&[PUBLISH, u64::from(number)]);
         let pause = draw.exponential(0, 1.0 / b.plan.publish);
         self.broker_after(super::pause(pause), BrokerEvent::Publish { number: number + 1 });
-        let topic = draw.pick(1, b.topics as usize) as u32;
+        let topic = b.topic_of_publish(draw);
         let first = draw.pick(2, self.nodes.len());
         let count = self.nodes.len();
         let mut candidates = (0..count).map(|step| (first + step) % count);
@@ -234,7 +239,7 @@ impl World<'_> {
     /// Handles a publish at a node.
     fn publish_at(&mut self, b: &mut Brokers, index: usize, number: u64) -> Result {
         let draw = b.rng.draw(&[PUBLISH, number]);
-        let topic = draw.pick(1, b.topics as usize) as u32;
+        let topic = b.topic_of_publish(draw);
         let local = LocalTopic { node: index, topic };
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
         if b.requests.is_topic_gone(topic) {
@@ -317,7 +322,7 @@ impl World<'_> {
         let Some(process) = &b.hosts[index].process else { return Ok(false) };
         // Requests to the cluster delete channels, which this rule does not follow.
         if process.is_synced
-            && b.plan.cluster_requests == 0.0
+            && !b.plan.has_cluster_settings()
             && let Some(cluster) = self.nodes[index].cluster.as_ref()
         {
             let mut known = channels_held(cluster, topic);

@@ -60,6 +60,8 @@ pub(in crate::world) enum BrokerEvent {
     StopStep,
     /// The operator goes on with a procedure.
     Procedure,
+    /// A week ends.
+    Week { number: u32 },
     /// The disk of a fault damages a file.
     Rot { fault: u32 },
     /// An operator asks for something.
@@ -133,6 +135,7 @@ impl BrokerEvent {
             Self::StoreAgain { attempt } => (101, attempt),
             Self::CrashAtNode { conn, .. } => (102, conn),
             Self::CrashAtGateway { consumer, .. } => (103, consumer),
+            Self::Week { number } => (104, number),
         }
     }
 }

@@ -140,7 +140,7 @@ impl World<'_> {
     /// V10: a process goes on knowing each channel that it has known. Only requests to the cluster
     /// delete any.
     fn check_names(&self, b: &mut Brokers, index: usize) -> Result {
-        if b.plan.cluster_requests > 0.0 {
+        if b.plan.has_cluster_settings() {
             return Ok(());
         }
         let has_lost_data = b.hosts.iter().any(|host| host.has_lost_data);

@@ -45,8 +45,8 @@ impl World<'_> {
         self.brokers.as_deref_mut().expect("only runs with brokers have procedures")
     }
 
-    /// The step under way, or else the first of another procedure. `None`: the run is healed, and
-    /// all machines are back.
+    /// The step under way, or else the first of another procedure. `None`: the run is healed and
+    /// all machines are back, or the work of a week is done.
     fn present_step(&mut self) -> Option<Step> {
         if self.operated().operator.step().is_none() {
             let procedure = self.next_procedure()?;
@@ -61,6 +61,9 @@ impl World<'_> {
             (0..self.nodes.len()).partition(|&index| self.nodes[index].has_left);
         let is_healed = self.is_healed;
         let b = self.operated();
+        if let Some(year) = b.year.as_mut().filter(|_| !is_healed) {
+            return year.next_procedure();
+        }
         let draw = b.rng.draw(&[PROCEDURE, b.operator.procedures_begun()]);
         let factor = b.factor();
         let spare = gone.first().copied();
@@ -95,6 +98,7 @@ impl World<'_> {
             Step::AwaitEnd(_) => return Ok(self.nodes[index].cluster.is_none()),
             Step::Forget(_) => return self.forget_everywhere(index),
             Step::Stop(_) => self.leave(index, true)?,
+            Step::Kill(_) => self.crash(index, DiskFate::Keep, false),
             Step::Start(_) => self.start(index, u32::MAX)?,
             Step::Wipe { keeps_address, .. } => self.wipe(index, keeps_address)?,
             Step::RaiseFactor => return self.raise_factor(),

@@ -17,6 +17,7 @@ use crate::broker::ledger::Deferral;
 use crate::broker::process::{Machine, NoLog, Polled, SimulatedTopic};
 use crate::broker::publishers::{Publish, TopicOfPublish};
 use crate::broker::replication::{Timestamp, own_logs};
+use crate::broker::requests::SKEW_NS_MAX;
 use crate::broker::{Brokers, LocalTopic, names};
 use crate::world::{World, nanos};
 
@@ -106,10 +107,14 @@ impl World<'_> {
                 let is_paused = process.topic(topic).is_some_and(|it| it.lock().is_paused());
                 b.requests.stored(&stored, local, self.now, is_paused || channels.is_empty());
             }
+            if let Some(year) = &mut b.year {
+                year.stored(&stored, topic, self.now);
+            }
             b.observer.stored(&stored, &channels);
             b.replica_ledger.stored(&stored, local, &chapter, first, &channels, due);
             if let Some(retention) = b.rules_at(index).retention {
-                b.replica_ledger.retain(&stored, self.now + nanos(retention));
+                // After a failover, the clock of another node ends the retention.
+                b.replica_ledger.retain(&stored, self.now + nanos(retention) - SKEW_NS_MAX);
             }
             self.record_broker(index, "publish", numbers[0]);
         }

@@ -304,7 +304,7 @@ impl World<'_> {
             (NameChange::Forgotten | NameChange::DeletedInCluster, _) => {}
         }
         // The rules of gossip follow deleted names only in runs with requests to the cluster.
-        if b.plan.cluster_requests > 0.0 {
+        if b.plan.has_cluster_settings() {
             b.name_changes.push((index, topic, channel, change));
         }
     }

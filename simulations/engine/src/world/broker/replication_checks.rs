@@ -251,6 +251,10 @@ impl World<'_> {
         for number in b.requests.messages() {
             b.replica_ledger.excuse(number, |channel| b.requests.may_be_dropped(number, channel));
         }
+        // The topics of tenants have no consumers.
+        for number in b.year.iter().flat_map(|year| year.messages_of(|topic| topic >= b.topics)) {
+            b.replica_ledger.excuse(number, |_| true);
+        }
         for (number, channels) in b.home_ledger.superseded().filter(|_| b.rules.once.is_some()) {
             b.replica_ledger
                 .excuse(number, |channel| channel.is_some_and(|it| channels.contains(&it)));

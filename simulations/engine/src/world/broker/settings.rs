@@ -90,7 +90,7 @@ impl World<'_> {
         self.settings_applied(b, index)
     }
 
-    fn takes_requests(&self, b: &Brokers, index: usize) -> bool {
+    pub(super) fn takes_requests(&self, b: &Brokers, index: usize) -> bool {
         let process = b.hosts[index].process.as_ref();
         self.nodes[index].is_up()
             && b.hosts[index].leaving != Leaving::Stops
@@ -98,7 +98,7 @@ impl World<'_> {
     }
 
     /// Does what the routes below `/cluster/` do.
-    fn make_request(
+    pub(super) fn make_request(
         &mut self,
         b: &mut Brokers,
         at: LocalTopic,
@@ -118,7 +118,7 @@ impl World<'_> {
     }
 
     /// Tells the ledgers that a node may have taken messages back from their consumers.
-    fn settings_applied(&mut self, b: &mut Brokers, index: usize) -> Result {
+    pub(super) fn settings_applied(&mut self, b: &mut Brokers, index: usize) -> Result {
         b.replica_ledger.deleted(index, &[], |_| false);
         self.run_replicator(b, index)
     }
@@ -127,7 +127,7 @@ impl World<'_> {
     /// now and then with one.
     pub(super) fn exchange_settings_if_due(&mut self, b: &mut Brokers, index: usize, round: u32) {
         let Some(process) =
-            b.hosts[index].process.as_mut().filter(|_| b.plan.cluster_requests > 0.0)
+            b.hosts[index].process.as_mut().filter(|_| b.plan.has_cluster_settings())
         else {
             return;
         };
@@ -155,7 +155,7 @@ impl World<'_> {
 
     /// Lets two nodes send each other their settings.
     pub(super) fn exchange_settings(&mut self, b: &Brokers, one: usize, other: usize) {
-        if b.plan.cluster_requests == 0.0 {
+        if !b.plan.has_cluster_settings() {
             return;
         }
         for (from, to) in [(one, other), (other, one)] {
@@ -183,7 +183,12 @@ impl World<'_> {
 
     /// Takes all steps of a comparison at once. Returns what `index` gets from `from`, unless their
     /// tables are equal.
-    fn compare_tables(&self, b: &mut Brokers, index: usize, from: usize) -> Option<RemoteSettings> {
+    pub(super) fn compare_tables(
+        &self,
+        b: &mut Brokers,
+        index: usize,
+        from: usize,
+    ) -> Option<RemoteSettings> {
         let mut comparison = Comparison::default();
         loop {
             // Both nodes find the same differences, so they are always at the same step.

@@ -105,6 +105,9 @@ impl World<'_> {
             let done = host.answers.get(&chapter).cloned().or_else(present)?;
             Some((chapter, done))
         });
+        if let Some(year) = &mut b.year {
+            year.sent(bytes.len());
+        }
         let frame = SentFrame { known: known.collect(), bytes };
         let delay = self.network.stream_delay(from, to);
         let Some((number, at)) = b.streams.send(from, to, frame, self.now, delay) else { return };
