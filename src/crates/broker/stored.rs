@@ -571,7 +571,14 @@ impl<D: Disk> StoredTopic<D> {
         let _files = self.files.lock();
         let device = self.device(id);
         let _no_sync = device.lock();
-        let log = self.lock().remove_chapter(id, wakes);
+        let mut core = self.lock();
+        // These files have waited for the next checkpoint, and nobody would free them again.
+        let expired = if is_kept { core.release_expired(id) } else { None };
+        let log = core.remove_chapter(id, wakes);
+        drop(core);
+        if let Some(expired) = expired {
+            remove_segments(&expired, owner);
+        }
         for log in log.iter() {
             log.disk().close_idle();
         }

@@ -400,6 +400,8 @@ mutants! {
         "a file is removed as soon as the retention of its oldest message is over",
     Y04 CountsAbsenceFromStart Year
         "the absence of a node begins anew with each process of the others",
+    Y05 RetainsForRemovedNode Year
+        "a writer keeps expired messages to compare them with a node that was removed",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

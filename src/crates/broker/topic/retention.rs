@@ -7,13 +7,13 @@ use std::time::Duration;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{ChapterName, Disk, LogId, Position, RETAINED, Ranges, SegmentInfo};
 
-use crate::Topic;
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::Now;
 use crate::expiry::{AgeLimit, Expiry};
 use crate::limits::Head;
 use crate::topic::gauge::first_at;
 use crate::topic_log::TopicLog;
+use crate::{Forgotten, Topic};
 
 /// An idle topic with a shorter retention is checked in each round. The usual minute between two
 /// checks would be too much of it.
@@ -64,6 +64,16 @@ impl<D: Disk> Topic<D> {
             log.retention.expiry.is_behind()
                 || retention < SHORT_RETENTION && log.records.start() < self.floor(id)
         })
+    }
+
+    /// Takes the files out of a retained chapter that its saved state no longer needs.
+    pub(crate) fn release_expired(&mut self, id: LogId) -> Option<Forgotten<D>> {
+        let TopicLog { records, chapter, .. } = self.logs.get_mut(id)?;
+        let below = chapter.as_ref().filter(|chapter| chapter.is_retained())?.free_below;
+        records.give_up_last();
+        let segments = records.release_before(below);
+        let disk = records.disk().clone();
+        (!segments.is_empty()).then_some(Forgotten { disk, segments, has_replicas: true })
     }
 
     /// Whether the topic retains messages. They belong in chapters then, even without replicas,

@@ -11,7 +11,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Fingerprint, Position};
 
 use super::Replicator;
-use super::replica::{Comparison, RETRY_AFTER};
+use super::replica::{Comparison, RETRY_AFTER, Role};
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
 use crate::frame::Payload;
@@ -63,6 +63,28 @@ impl Replicator {
                 let chapter = chapter.clone();
                 self.outputs.push_back(Output::Compare { chapter, with, fingerprint: other });
             }
+        }
+    }
+
+    /// Lets a retention end, although some node is never going to compare its log with this one.
+    pub(super) fn give_up_comparisons(&mut self, now: Moment, chapter: &Chapter) {
+        mutant!(RetainsForRemovedNode, return);
+        let replica = &self.replicas[chapter];
+        let is_in_vain = |node: &NodeId| {
+            if !self.is_connected(*node) {
+                return !self.expects(*node) || self.is_forgotten(now, *node);
+            }
+            // Secondaries compare only with the primary. And a node that has answered without its
+            // last record has none left.
+            replica.role() == Role::Secondary && *node != replica.term().primary
+                || replica.end_at(*node).is_some()
+        };
+        let nodes = Vec::from_iter(replica.nodes_to_compare().filter(is_in_vain));
+        if nodes.is_empty() || !replica.state().is_retained() {
+            return;
+        }
+        for node in nodes {
+            self.replicas[chapter].give_up_comparison(now, node);
         }
     }
 

@@ -26,6 +26,7 @@ pub(super) const FAILOVER_STEP: Duration = Duration::from_secs(1);
 impl Replicator {
     /// Does the regular work for a replica, according to this node's role.
     pub(super) fn reconcile(&mut self, now: Moment, chapter: &Chapter) {
+        self.give_up_comparisons(now, chapter);
         let replica = &mut self.replicas[chapter];
         replica.forget_refusals();
         let role = replica.role();

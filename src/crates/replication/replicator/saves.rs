@@ -166,7 +166,9 @@ impl Replicator {
             self.save_in_background(chapter, SavePurpose::Change, true);
         }
         if let Some(below) = saved.free_below {
-            let is_final = saved.is_final;
+            // A comparison may have kept the files beyond the final save.
+            let is_final =
+                saved.is_final || self.replicas[chapter].state_file().is_durably_finished(below);
             self.push_bookkeeping(Output::Free { chapter: chapter.clone(), below, is_final });
         }
         self.sync_if_finished(now, chapter); // the log may have grown meanwhile

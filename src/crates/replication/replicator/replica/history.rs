@@ -93,6 +93,17 @@ impl Replica {
         }
     }
 
+    /// The nodes for whose comparisons records are kept.
+    pub(crate) fn nodes_to_compare(&self) -> impl Iterator<Item = NodeId> {
+        self.history.unconfirmed.keys().copied()
+    }
+
+    /// Keeps no more records for a comparison with `node`. Their files go after the usual wait.
+    pub(crate) fn give_up_comparison(&mut self, now: Moment, node: NodeId) {
+        self.history.stop_keeping_for(node);
+        self.history.retain_files_until.get_or_insert(now + COMPARISON_WAIT);
+    }
+
     /// Notes the last record that a start has found.
     pub(crate) const fn note_last_record(&mut self, fingerprint: Fingerprint) {
         self.history.last_record = Some(fingerprint);
