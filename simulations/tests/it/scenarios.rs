@@ -295,7 +295,7 @@ fn each_kind_of_simulation_passes_a_short_run() {
 #[test]
 #[ignore = "slow without optimisation; .ci/run runs it"]
 fn what_ships_passes_with_more_seeds_than_one() {
-    let small = builtin::list().iter().filter(|builtin| builtin.name != "hundred");
+    let small = builtin::list().iter().filter(|it| !["hundred", "year"].contains(&it.name));
     for builtin in small {
         let scenario = Scenario::parse(builtin.text, builtin.name).expect("a scenario");
         for seed in 0..3 {

@@ -390,7 +390,10 @@ impl Observer {
                 message.wait = end - message.acknowledged_at.unwrap_or(end);
             }
             total.add(message, fate);
-            by_topic[message.new.topic as usize].add(message, fate);
+            // The topics that come and go with the weeks count only in the total.
+            if let Some(sums) = by_topic.get_mut(message.new.topic as usize) {
+                sums.add(message, fate);
+            }
         }
         let topics = topics.into_iter().zip(by_topic);
         Results {

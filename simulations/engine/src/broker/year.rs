@@ -16,7 +16,7 @@ pub(crate) const FORGET_WEEKS: u32 = 2;
 
 /// Y2: a chapter is written for up to two weeks. Then it is retained, up to a week too long, and a
 /// node with a replica may leave at the last moment.
-const CHAPTER_WEEKS_MAX: u32 = 2 + RETENTION_WEEKS + 1 + FORGET_WEEKS;
+pub(crate) const CHAPTER_WEEKS_MAX: u32 = 2 + RETENTION_WEEKS + 1 + FORGET_WEEKS;
 
 pub(crate) const WEEKS_PER_MONTH: u32 = 4;
 
@@ -93,37 +93,18 @@ impl Year {
         selected.map(|(number, _)| *number).collect()
     }
 
-    /// Y1: checks a message on the disk of `node`.
-    pub(crate) fn may_have_message(
-        &self,
-        node: usize,
-        chapter: &Chapter,
-        number: u64,
-        now: u64,
-    ) -> Result<(), Violation> {
-        let Some((_, stored_at)) = self.messages.get(&number) else { return Ok(()) };
+    /// Y1: the age of a message, if no disk may have it any more.
+    pub(crate) fn excessive_age(&self, number: u64, now: u64) -> Option<Duration> {
+        let (_, stored_at) = self.messages.get(&number)?;
         let age = Duration::from_nanos(now - stored_at);
         let retention = self.week * RETENTION_WEEKS;
-        if age <= retention + retention / 4 {
-            return Ok(());
-        }
-        let what = format!("chapter={chapter} message={number} age={age:.1?} of={retention:?}");
-        Err(violation("Y1", "retention-ends", node, what))
+        (age > retention + retention / 4).then_some(age)
     }
 
-    /// Y2: checks a chapter on the disk of `node`.
-    pub(crate) fn may_have_chapter(
-        &mut self,
-        node: usize,
-        chapter: &Chapter,
-        now: u64,
-    ) -> Result<(), Violation> {
+    /// Y2: notes that a disk has a chapter. Returns the weeks since any disk first had it.
+    pub(crate) fn note_chapter(&mut self, chapter: &Chapter, now: u64) -> u64 {
         let found_at = *self.chapters.entry(chapter.clone()).or_insert(now);
-        let weeks = (now - found_at) / nanos(self.week);
-        if weeks < u64::from(CHAPTER_WEEKS_MAX) {
-            return Ok(());
-        }
-        Err(violation("Y2", "chapters-end", node, format!("chapter={chapter} weeks={weeks}")))
+        (now - found_at) / nanos(self.week)
     }
 
     /// Y3: notes the usage of a week. From the twelfth month on, it is compared with the second.

@@ -202,7 +202,7 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
 const DELIVERY_LIMIT_MAX: usize = 1_000_000;
 
 /// Limits of `broker.week`. A shorter week would be over before its restarts.
-const WEEKS: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(7 * 24 * 3600));
+const WEEKS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(7 * 24 * 3600));
 
 fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 24] {
     use Amount::{Count, Rate, Share, Span};

@@ -2,13 +2,14 @@
 //! go, restarts and new machines.
 
 use grapevine_executor::{Executor, Request};
-use grapevine_replication::RemoteSettings;
+use grapevine_replication::{Chapter, RemoteSettings};
 
 use super::{BrokerEvent, Result};
 use crate::broker::procedures::Procedure;
 use crate::broker::replication::readable;
-use crate::broker::year::{FORGET_WEEKS, Usage, WEEKS_PER_MONTH};
+use crate::broker::year::{CHAPTER_WEEKS_MAX, FORGET_WEEKS, Usage, WEEKS_PER_MONTH};
 use crate::broker::{Brokers, LocalTopic, WEEK};
+use crate::oracle::violation;
 use crate::world::World;
 
 /// Share of the weeks in which the nodes are killed, and not stopped.
@@ -94,11 +95,23 @@ impl World<'_> {
         let mut usage = Usage::new();
         let mut add = |name, amount: usize| *usage.entry(name).or_default() += amount as u64;
         for (index, host) in b.hosts.iter().enumerate() {
+            let state_of = |chapter: &Chapter| {
+                let replicator = host.process.as_ref().and_then(|it| it.replicator());
+                format!("{:?}", replicator.as_ref().and_then(|it| it.state(chapter)))
+            };
             for (chapter, number) in readable(&host.store) {
-                year.may_have_message(index, &chapter, number, self.now)?;
+                if let Some(age) = year.excessive_age(number, self.now) {
+                    let state = state_of(&chapter);
+                    let what = format!("chapter={chapter} message={number} age={age:.1?} {state}");
+                    return Err(violation("Y1", "retention-ends", index, what));
+                }
             }
             for chapter in host.store.chapters() {
-                year.may_have_chapter(index, &chapter, self.now)?;
+                let weeks = year.note_chapter(&chapter, self.now);
+                if weeks >= u64::from(CHAPTER_WEEKS_MAX) {
+                    let what = format!("chapter={chapter} weeks={weeks} {}", state_of(&chapter));
+                    return Err(violation("Y2", "chapters-end", index, what));
+                }
             }
             add("bytes-stored", host.store.bytes() as usize);
             add("files", host.store.file_count());
