@@ -109,9 +109,11 @@ impl Store {
         self.content.topics.remove(&topic);
     }
 
-    /// The size of all files.
+    /// The size of the chapters and of the node's own files. The folders of topics are left out,
+    /// because a journal grows for months before it is written anew.
     pub(crate) fn bytes(&self) -> u64 {
-        self.content.disks().map(MemoryDisk::bytes).sum()
+        let chapters = self.content.chapters.values().flat_map(TopicDir::disks);
+        chapters.chain([&self.content.node]).map(MemoryDisk::bytes).sum()
     }
 
     pub(crate) fn file_count(&self) -> usize {
