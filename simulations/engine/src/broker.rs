@@ -66,7 +66,7 @@ use grapevine_storage::Mode;
 use serde::Serialize;
 
 use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, NamedTopic, Plan};
-use crate::rng::{Domain, Draw};
+use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use forwarding::Forwarding;
 use gateways::Gateways;
@@ -396,13 +396,6 @@ impl Brokers {
                 },
             }),
         }
-    }
-
-    /// The topic of a publish of the random load.
-    pub(crate) fn topic_of_publish(&self, draw: Draw) -> u32 {
-        let tenant = self.year.as_ref().and_then(Year::newest_tenant);
-        let topic = draw.pick(1, self.topics as usize + usize::from(tenant.is_some())) as u32;
-        tenant.filter(|_| topic == self.topics).unwrap_or(topic)
     }
 
     /// When producers begin to publish a topic at a node (ns of the run). Topics begin all through

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use grapevine_replication::Chapter;
 
+use super::Brokers;
 use super::procedures::Procedure;
 use crate::oracle::violation;
 use crate::outcome::Violation;
+use crate::rng::Draw;
 use crate::world::nanos;
 
 /// The settings of the nodes, in weeks. No process lives that long.
@@ -126,5 +128,14 @@ impl Year {
             }
         }
         Ok(())
+    }
+}
+
+impl Brokers {
+    /// The topic of a publish of the random load.
+    pub(crate) fn topic_of_publish(&self, draw: Draw) -> u32 {
+        let tenant = self.year.as_ref().and_then(Year::newest_tenant);
+        let topic = draw.pick(1, self.topics as usize + usize::from(tenant.is_some())) as u32;
+        tenant.filter(|_| topic == self.topics).unwrap_or(topic)
     }
 }
