@@ -109,11 +109,9 @@ impl Store {
         self.content.topics.remove(&topic);
     }
 
-    /// The size of the chapters and of the node's own files. The folders of topics are left out,
-    /// because a journal grows for months before it is written anew.
-    pub(crate) fn bytes(&self) -> u64 {
-        let chapters = self.content.chapters.values().flat_map(TopicDir::disks);
-        chapters.chain([&self.content.node]).map(MemoryDisk::bytes).sum()
+    /// The size of the files of all chapters.
+    pub(crate) fn chapter_bytes(&self) -> u64 {
+        self.content.chapters.values().flat_map(TopicDir::disks).map(MemoryDisk::bytes).sum()
     }
 
     pub(crate) fn file_count(&self) -> usize {

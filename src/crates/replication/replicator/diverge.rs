@@ -84,7 +84,7 @@ impl Replicator {
             return;
         }
         for node in nodes {
-            self.replicas[chapter].give_up_comparison(now, node);
+            self.replicas[chapter].stop_keeping_for(now, node);
         }
     }
 

@@ -113,7 +113,7 @@ impl World<'_> {
                     return Err(violation("Y2", "chapters-end", index, what));
                 }
             }
-            add("bytes-stored", host.store.bytes() as usize);
+            add("bytes-stored", host.store.chapter_bytes() as usize);
             add("files", host.store.file_count());
             add("topics", host.store.topics().len());
             if let Some(replicator) = host.process.as_ref().and_then(|it| it.replicator()) {

@@ -64,10 +64,6 @@ impl History {
         self.unconfirmed.insert(node, first);
     }
 
-    pub(super) fn stop_keeping_for(&mut self, node: NodeId) {
-        self.unconfirmed.remove(&node);
-    }
-
     /// The first record that is kept for another node, or `end`.
     pub(super) fn first_unconfirmed(&self, end: u64) -> u64 {
         self.unconfirmed.values().copied().fold(end, u64::min)
@@ -98,10 +94,13 @@ impl Replica {
         self.history.unconfirmed.keys().copied()
     }
 
-    /// Keeps no more records for a comparison with `node`. Their files go after the usual wait.
-    pub(crate) fn give_up_comparison(&mut self, now: Moment, node: NodeId) {
-        self.history.stop_keeping_for(node);
-        self.history.retain_files_until.get_or_insert(now + COMPARISON_WAIT);
+    /// Keeps no more records for a comparison with `node`.
+    pub(crate) fn stop_keeping_for(&mut self, now: Moment, node: NodeId) {
+        let was_kept = self.history.unconfirmed.remove(&node).is_some();
+        // The end of this wait frees the expired files. The next change may be days away.
+        if was_kept && self.state.is_retained() {
+            self.history.retain_files_until.get_or_insert(now + COMPARISON_WAIT);
+        }
     }
 
     /// Notes the last record that a start has found.
@@ -137,7 +136,7 @@ impl Replica {
     /// Takes the last record of another replica. Of two nodes, the one with the longer log
     /// compares.
     pub(crate) fn compare(&mut self, now: Moment, with: NodeId, other: Fingerprint) -> Comparison {
-        self.history.stop_keeping_for(with);
+        self.stop_keeping_for(now, with);
         let own = self.history.last_record;
         if own == Some(other) {
             return Comparison::NoConflict;
