@@ -288,6 +288,12 @@ impl Replicator {
     }
 
     fn set_leaving(&mut self, now: Moment, leaving: Leaving) {
+        if leaving == Leaving::Drains && self.leaving == Leaving::No {
+            // A secondary is not told when another one drops its replica.
+            for replica in self.replicas.values_mut().filter(|it| it.role() == Role::Secondary) {
+                replica.forget_ends_of_secondaries();
+            }
+        }
         self.leaving = leaving;
         self.leaving_since = now;
         self.next_round = now;

@@ -179,6 +179,15 @@ impl Replica {
         self.forget_second_question();
     }
 
+    /// Forgets the ends that nodes other than the primary have reported, so that they are asked.
+    pub(crate) fn forget_ends_of_secondaries(&mut self) {
+        let primary = self.term().primary;
+        for (_, peer) in self.peers.iter_mut().filter(|(node, _)| **node != primary) {
+            self.lost_end = self.lost_end.max(peer.has.map_or(0, |has| has.seq));
+            peer.has = None;
+        }
+    }
+
     /// Forgets what `node` has reported, because the stream to it has ended.
     pub(crate) fn hang_up(&mut self, node: NodeId, now: Moment) {
         self.damage.hang_up(node);
