@@ -8,17 +8,17 @@ use std::process::Command;
 
 /// Files that can change a run, relative to the root of the repository.
 const SOURCES: [&str; 12] = [
-    "src/crates/executor",
-    "src/crates/gateway",
-    "src/crates/hooks",
-    "src/crates/syntax",
+    "src/core/executor",
+    "src/core/gateway",
+    "src/core/hooks",
+    "src/support/syntax",
     "simulations/src",
     "simulations/engine/src",
-    "src/crates/replication",
+    "src/core/replication",
     "gossip/src",
     "protocol/src",
-    "src/crates/broker",
-    "src/crates/storage",
+    "src/core/broker",
+    "src/core/storage",
     "Cargo.lock",
 ];
 

@@ -3,7 +3,7 @@
 //! Each node has a [`Report`] about itself. [`Health::of`] judges the reports of all nodes. The
 //! pages, `grapevine status`, `/health/cluster` and the metric of the alerts show its result.
 //!
-//! `src/crates/remote/survey.rs` collects the reports. For the metric, a node applies the same
+//! `src/support/remote/survey.rs` collects the reports. For the metric, a node applies the same
 //! model to its own report.
 
 mod advice;

@@ -1,4 +1,4 @@
-"""Checks segment files without the program's help. src/crates/storage/{segment,record}.rs describe the format."""
+"""Checks segment files without the program's help. src/core/storage/{segment,record}.rs describe the format."""
 
 import functools
 import struct

@@ -12,12 +12,12 @@ const LINE_CHARS_MAX: usize = 100;
 /// Folders of cores, which have no tasks, no clock and no randomness of the system.
 const CORES: [&str; 8] = [
     "protocol/src",
-    "src/crates/broker",
-    "src/crates/executor",
-    "src/crates/gateway",
-    "src/crates/replication",
-    "src/crates/storage",
-    "src/crates/client/core",
+    "src/core/broker",
+    "src/core/executor",
+    "src/core/gateway",
+    "src/core/replication",
+    "src/core/storage",
+    "src/support/client/core",
     "gossip/src",
 ];
 /// Shells inside those folders.
@@ -250,11 +250,11 @@ fn clippy_keeps_clocks_and_hashed_orders_out_of_every_core() {
         "protocol",
         "gossip",
         "simulations",
-        "src/crates/broker",
-        "src/crates/executor",
-        "src/crates/gateway",
-        "src/crates/replication",
-        "src/crates/storage",
+        "src/core/broker",
+        "src/core/executor",
+        "src/core/gateway",
+        "src/core/replication",
+        "src/core/storage",
     ] {
         let file = root.join(core).join("clippy.toml");
         let rules = std::fs::read_to_string(&file).expect("a clippy.toml of its own");
@@ -268,7 +268,7 @@ fn clippy_keeps_clocks_and_hashed_orders_out_of_every_core() {
 #[test]
 fn a_node_opens_its_connections_through_one_module() {
     let is_of_node = |path: &str| !path.starts_with("src/cli") && !path.starts_with("src/tools");
-    let may_connect = ["src/crates/net/sockets.rs", "src/crates/net/test_proxy.rs"];
+    let may_connect = ["src/support/net/sockets.rs", "src/support/net/test_proxy.rs"];
     let broken: Vec<String> = sources()
         .iter()
         .filter(|source| source.is_product() && is_of_node(&source.path))
