@@ -146,7 +146,8 @@ impl Handle {
             return Ok(());
         }
         let mut asking = self.ask_all(conflicts.last_addresses.clone());
-        for seed in self.shared.seeds.iter().take(ADDRESSES_MAX).cloned() {
+        for seed in self.shared.seeds.iter().take(ADDRESSES_MAX) {
+            let seed = seed.clone();
             let gossip = self.clone();
             asking.spawn(async move {
                 let Ok(Ok(addresses)) = timeout(EXCHANGE_MAX, sockets::resolve(&seed)).await else {
