@@ -147,6 +147,10 @@ impl Replicator {
         if !replica.is_settled(now) || self.members.is_none() || self.leaving != Leaving::No {
             return false;
         }
+        // Otherwise only the sweep would end that wait, up to a minute later.
+        if replica.waits_to_free_expired_files() {
+            return false;
+        }
         let term = replica.term();
         match replica.role() {
             Role::Candidate => false,

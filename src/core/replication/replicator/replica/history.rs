@@ -128,6 +128,11 @@ impl Replica {
         }
     }
 
+    /// Whether the wait for a comparison may keep files beyond their retention.
+    pub(crate) fn waits_to_free_expired_files(&self) -> bool {
+        self.history.is_being_compared() && self.state.is_retained()
+    }
+
     /// Returns `true` once when that wait is over, so that a save can free files.
     pub(crate) fn ends_comparison(&mut self, now: Moment) -> bool {
         self.history.retain_files_until.take_if(|until| *until <= now).is_some()
