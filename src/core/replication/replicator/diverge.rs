@@ -84,7 +84,7 @@ impl Replicator {
             return;
         }
         for node in nodes {
-            self.replicas[chapter].stop_keeping_for(now, node);
+            self.replicas[chapter].stop_keeping_for(node);
         }
     }
 

@@ -35,7 +35,7 @@ impl Replicator {
         let is_comparison_over = replica.ends_comparison(now);
         if was_refused {
             self.save(chapter, true);
-        } else if is_comparison_over {
+        } else if is_comparison_over || replica.has_expired_records() {
             self.save_in_background(chapter, SavePurpose::Change, false);
         }
         self.sync_if_finished(now, chapter);

@@ -332,14 +332,28 @@ impl Replica {
 
     /// Notes that the state is on its way to the file, in the save with this version.
     pub(crate) fn begin_save(&mut self, save: u64, purpose: SavePurpose) {
-        let keeps_files = self.state.may_lack_channels() || self.history.is_being_compared();
-        let free_max = self.history.first_unconfirmed(self.end.seq);
-        self.state_file.begin(save, self.version, |freed| {
-            if keeps_files { freed } else { self.state.first_retained(freed, free_max.max(freed)) }
-        });
+        let first_kept = self.first_kept(self.state_file.freed());
+        self.state_file.begin(save, self.version, first_kept);
         if purpose == SavePurpose::Final {
             self.state_file.note_final_save(save, self.last());
         }
+    }
+
+    /// The first record from `freed` on whose file must stay.
+    fn first_kept(&self, freed: u64) -> u64 {
+        if self.state.may_lack_channels() || self.history.is_being_compared() {
+            return freed;
+        }
+        let free_max = self.history.first_unconfirmed(self.end.seq);
+        self.state.first_retained(freed, free_max.max(freed))
+    }
+
+    /// Whether the saved state calls records expired that no save has freed. They may have been
+    /// copied here after that save, or an earlier process has made it.
+    pub(crate) fn has_expired_records(&self) -> bool {
+        let is_saved = self.state_file.has(self.version) && !self.state_file.is_being_saved();
+        let freed = self.state_file.freed();
+        is_saved && self.state.is_retained() && !self.is_stale() && self.first_kept(freed) > freed
     }
 
     /// When a round last saved the state, if a round must save it again.

@@ -95,12 +95,8 @@ impl Replica {
     }
 
     /// Keeps no more records for a comparison with `node`.
-    pub(crate) fn stop_keeping_for(&mut self, now: Moment, node: NodeId) {
-        let was_kept = self.history.unconfirmed.remove(&node).is_some();
-        // The end of this wait frees the expired files. The next change may be days away.
-        if was_kept && self.state.is_retained() {
-            self.history.retain_files_until.get_or_insert(now + COMPARISON_WAIT);
-        }
+    pub(crate) fn stop_keeping_for(&mut self, node: NodeId) {
+        self.history.unconfirmed.remove(&node);
     }
 
     /// Notes the last record that a start has found.
@@ -141,7 +137,7 @@ impl Replica {
     /// Takes the last record of another replica. Of two nodes, the one with the longer log
     /// compares.
     pub(crate) fn compare(&mut self, now: Moment, with: NodeId, other: Fingerprint) -> Comparison {
-        self.stop_keeping_for(now, with);
+        self.stop_keeping_for(with);
         let own = self.history.last_record;
         if own == Some(other) {
             return Comparison::NoConflict;

@@ -162,7 +162,7 @@ impl Replica {
         peer.is_compared = false;
         peer.sent_version = 0;
         self.note_answer(sender.from);
-        self.stop_keeping_for(now, sender.from);
+        self.stop_keeping_for(sender.from);
         self.note_vacancy(sender.from) && (self.is_removable() || mutant!(DropsReplicaPrimaryLacks))
     }
 

@@ -70,17 +70,16 @@ impl StateFile {
         self.durably_finished == Some(end)
     }
 
-    /// Notes that `save` brings `version` to the file. `find_first_retained` finds the first record
-    /// that this version needs.
-    pub(crate) fn begin(
-        &mut self,
-        save: u64,
-        version: u64,
-        find_first_retained: impl FnOnce(u64) -> u64,
-    ) {
+    /// The record below which the caller was told to free files.
+    pub(crate) const fn freed(&self) -> u64 {
+        self.freed
+    }
+
+    /// Notes that `save` brings `version` to the file, with the first record that it needs.
+    pub(crate) const fn begin(&mut self, save: u64, version: u64, first_retained: u64) {
         self.pending_save = Some(save);
         self.version = version;
-        self.first_retained = find_first_retained(self.freed);
+        self.first_retained = first_retained;
     }
 
     pub(crate) const fn note_first_unsynced(&mut self) {
