@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use self::steps::Step;
 use super::action::Action;
-use super::local_cluster::LocalCluster;
+use super::local_cluster::{AGREEMENT_MAX, LocalCluster};
 use super::lookups::NodeSet;
 use super::ports::Service;
 use super::report::Report;
@@ -159,7 +159,8 @@ impl Scenario {
             cluster.apply(step.actions()).await?;
 
             // The next fault does not wait for the lookups.
-            let deadline = start + steps.get(index + 1).map_or(self.plan.end, Step::at);
+            let deadline =
+                start + steps.get(index + 1).map_or(self.plan.end + AGREEMENT_MAX, Step::at);
             let mut lookups = cluster.settle(None, deadline).await;
             with_topics.retain(|node| !step.actions().contains(&Action::LoseDisk(*node)));
             let new_nodes = &NodeSet::from_iter(lookups.members().keys().copied()) - &with_topics;
