@@ -117,6 +117,9 @@ fn a_drain_gives_no_retained_messages_to_a_node_that_would_delete_them() {
         set_policy(&large, RETENTION);
         let bodies = publish(&large, 10);
         consume(&large, &bodies);
+        // A chapter with an unfinished message would move in any case.
+        let finished = || large.get("/replicas?topic=t").json()["chapters"][0]["finished"].take();
+        eventually("all messages are finished", || finished() == bodies.len());
         drain(&large);
         assert_eq!(large.get("/drain").json()["retained"][0]["messages"], bodies.len());
     });
