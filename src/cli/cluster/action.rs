@@ -145,7 +145,7 @@ mod tests {
     fn a_wrong_command_is_told_what_is_accepted() {
         for (line, part) in [
             ("kill", "name the nodes"),
-            ("mend", "none of these commands"),
+            ("undo", "none of these commands"),
             ("kill n1 2", "the nodes are n1, n2, n3"),
             ("cut n1 n1", "two different nodes"),
             ("partition n1, n2", "commas join a group"),
