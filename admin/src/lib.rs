@@ -10,7 +10,7 @@
 //! - Every page can be used by keyboard, on a phone and with a screen reader, and asks no other
 //!   host: `tests/browser/checks.py`.
 //! - A page over 100 nodes with 1,000 topics each takes 300 ms, and 2 s while ten of them hang:
-//!   `tests/it/nsqadmin/hundred.rs`.
+//!   `tests/it/admin/hundred.rs`.
 
 pub mod health;
 pub mod history;

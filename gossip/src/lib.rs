@@ -37,7 +37,7 @@
 //! - A durable name stays in every view until it is deleted, and then does not come back: V10, and
 //!   `gossip/tests/it/names.rs`.
 //! - Without the cluster's key, nothing gets into gossip or out of it:
-//!   `gossip/tests/it/encryption.rs` and `tests/it/gossip_keys.rs`.
+//!   `gossip/tests/it/encryption.rs` and `tests/it/security/gossip_keys.rs`.
 //! - Two clusters never merge, and a running one never divides because of its id:
 //!   `gossip/tests/it/clusters.rs`.
 //!

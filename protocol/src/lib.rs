@@ -4,7 +4,7 @@
 //! This crate has no I/O, no clock and no randomness. It follows NSQ 1.3.0.
 //!
 //! Its errors are those of nsqd, byte for byte. The tests of errors and of the decoder check that,
-//! and so does `tests/it/wire.rs`.
+//! and so does `tests/it/protocol/wire.rs`.
 
 mod auth;
 mod command;

@@ -338,17 +338,33 @@ const MAY_USE_TIME: [(&str, &str, &str); 16] = [
     ("support/client.rs", "frame_within", "it keeps the time that its caller gives"),
     ("support/client.rs", "frame_or_silence", "it keeps the time that its caller gives"),
     ("support/stock.rs", "cpu", "it converts clock ticks"),
-    ("differences.rs", "the_timeout_of_a", "a timer must be over; a longer sleep does no harm"),
-    ("differences.rs", "a_deferral_starts", "a timer must be over; a longer sleep does no harm"),
-    ("gossip_keys.rs", "publish", "the pause only keeps the load light"),
-    ("wire.rs", "bytes_that_arrive_one_by_one", "the pause only keeps the bytes apart"),
-    ("nsqadmin/live.rs", "ten_viewers", "the time only makes more requests acceptable"),
-    ("import.rs", "measurement", "it is a measurement, and is ignored"),
-    ("nsqadmin/hundred.rs", "", "it limits CPU time, and measures a release build on request"),
+    (
+        "protocol/differences.rs",
+        "the_timeout_of_a",
+        "a timer must be over; a longer sleep does no harm",
+    ),
+    (
+        "protocol/differences.rs",
+        "a_deferral_starts",
+        "a timer must be over; a longer sleep does no harm",
+    ),
+    ("security/gossip_keys.rs", "publish", "the pause only keeps the load light"),
+    ("protocol/wire.rs", "bytes_that_arrive_one_by_one", "the pause only keeps the bytes apart"),
+    ("admin/live.rs", "ten_viewers", "the time only makes more requests acceptable"),
+    ("storage/import.rs", "measurement", "it is a measurement, and is ignored"),
+    ("admin/hundred.rs", "", "it limits CPU time, and measures a release build on request"),
     ("gateway/takes.rs", "taken_in_time", "the slow path is a constant of the product"),
-    ("homes/moves.rs", "a_node_that_starts_alone", "the slow path is the same timer twice"),
-    ("stops.rs", "the_drain_and_the_gateway", "the slow path is the same timer twice"),
-    ("statsd.rs", "the_datagrams_of_a_report", "the test has to wait as long as the slow path"),
+    (
+        "replication/homes/moves.rs",
+        "a_node_that_starts_alone",
+        "the slow path is the same timer twice",
+    ),
+    ("operations/stops.rs", "the_drain_and_the_gateway", "the slow path is the same timer twice"),
+    (
+        "operations/statsd.rs",
+        "the_datagrams_of_a_report",
+        "the test has to wait as long as the slow path",
+    ),
 ];
 
 /// Whether a line of a test sleeps, reads a stopwatch, or has a limit of its own.

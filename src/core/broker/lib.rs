@@ -20,17 +20,17 @@
 //! - Clients see the same with and without replication, wherever chapters end, move or are
 //!   forgotten: `twin_tests.rs`.
 //! - A drain moves exactly what each channel had not finished, in order: `export_tests.rs`, file 44
-//!   in `simulations/scenarios`, and `tests/it/drain_backlog.rs`.
+//!   in `simulations/scenarios`, and `tests/it/cluster/drain_backlog.rs`.
 //! - Policies drop only messages that no consumer has had:
 //!   `the_oldest_go_and_none_that_a_consumer_has_or_that_is_deferred`.
 //! - A message with replicas that a policy drops or gives up is finished on all nodes:
 //!   `what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node`.
 //! - A key has one message in flight, in order, and an id is stored once (Q5 to Q8): `grapevine
-//!   simulate swarm order`, `order_tests.rs` and `tests/it/order.rs`.
+//!   simulate swarm order`, `order_tests.rs` and `tests/it/queues/order.rs`.
 //! - A dead letter is stored before its channel forgets it:
 //!   `a_message_that_fails_too_often_is_a_dead_letter_also_after_a_crash`.
 //! - Backoffs, rejections, isolation and the limits on deliveries keep their promises (J1 to J5):
-//!   `grapevine simulate swarm jobs`, `job_tests.rs` and `tests/it/consumers/jobs.rs`.
+//!   `grapevine simulate swarm jobs`, `job_tests.rs` and `tests/it/queues/consumers/jobs.rs`.
 //! - An ephemeral channel consumes no dead letter: `topic/watchers.rs`.
 
 #[macro_use]

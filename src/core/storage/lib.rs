@@ -53,8 +53,8 @@
 //! - A damaged record costs that record only, and none if a replica has it:
 //!   `one_wrong_bit_costs_one_record_at_most`, and the replicator's `disk_tests.rs`.
 //! - No file is replaced by one that is not synced: `no_file_is_replaced_by_one_that_is_not_synced`
-//!   in `tests/it/damage.rs`.
-//! - What earlier builds have stored opens whole: `tests/it/formats.rs`.
+//!   in `tests/it/replication/damage.rs`.
+//! - What earlier builds have stored opens whole: `tests/it/storage/formats.rs`.
 
 mod backlog_mark;
 mod backup;

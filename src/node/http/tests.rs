@@ -124,7 +124,7 @@ async fn ask(api: &Api, method: &str, uri: &str, body: impl Into<Body>) -> Strin
     let reason = response.headers().get(grapevine_http::REASON_HEADER);
     let reason = reason.map(|it| format!(r#","reason":"{}""#, it.to_str().unwrap()));
     let body = response.into_body().collect().await.unwrap().to_bytes();
-    // These tests compare codes. `tests/it/refusals.rs` has the reasons.
+    // These tests compare codes. `tests/it/protocol/refusals.rs` has the reasons.
     format!("{status} {}", String::from_utf8_lossy(&body).replace(&reason.unwrap_or_default(), ""))
 }
 

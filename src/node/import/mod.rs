@@ -4,7 +4,8 @@
 //! it back. Only then are nsqd's files moved aside; they are never removed.
 //!
 //! An import that is killed at any step loses and doubles nothing:
-//! `a_crash_after_any_step_loses_nothing_and_doubles_nothing` and `tests/it/import.rs` check that.
+//! `a_crash_after_any_step_loses_nothing_and_doubles_nothing` and `tests/it/storage/import.rs`
+//! check that.
 //!
 //! | file | holds |
 //! |---|---|

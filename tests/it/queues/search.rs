@@ -1,6 +1,6 @@
 //! Finding one message among many, and taking it out.
 
-use crate::rejection::{letters, take};
+use crate::queues::rejection::{letters, take};
 use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference};
 
 fn id_of(node: &Nsqd, text: &str) -> Option<String> {

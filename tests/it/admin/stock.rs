@@ -1,10 +1,5 @@
 //! A stock nsqadmin on a cluster: all its functions work. Grapevine's own is in `own.rs`.
 
-mod hundred;
-mod live;
-mod nodes;
-mod own;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -103,7 +103,7 @@ fn assert_other_topic_goes_on(hangs_at_writer: bool, durability: &str) {
     other.launch();
     let writer = if hangs_at_writer { &sick } else { &other };
     for topic in ["hangs", "healthy"] {
-        crate::replication::wait_for_replicas(writer, topic);
+        crate::replication::replicas::wait_for_replicas(writer, topic);
     }
     // The node must be reading or writing records of the topic when its files begin to hang.
     let mut busy = Vec::from_iter((0..4).map(|_| writer.client()));
@@ -147,9 +147,9 @@ fn a_topic_leaves_a_replica_whose_write_hangs_for_a_third_node() {
         node
     };
     let writer = join();
-    crate::replication::wait_for_replicas(&writer, "hangs");
+    crate::replication::replicas::wait_for_replicas(&writer, "hangs");
     let third = join();
-    crate::replication::wait_for_replicas(&third, "other");
+    crate::replication::replicas::wait_for_replicas(&third, "other");
     disk.begin();
     // A busy machine may refuse the first one, whose chapter the third node must copy.
     eventually("the topic goes on", || writer.post("/pub?topic=hangs", b"x").status == 200);

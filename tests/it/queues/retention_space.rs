@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 
-use crate::partition::in_own_network;
+use crate::cluster::partition::in_own_network;
+use crate::operations::troubles::start_on_small_disk;
 use crate::support::{Nsqd, assert_says, eventually, set_policy};
-use crate::troubles::start_on_small_disk;
 
 const RETENTION: &str = "retention = '1h'\n";
 

@@ -1,6 +1,6 @@
 //! HTTP refusals name their limits, and no delay is ignored.
 
-use crate::rejection::{Standalone, take};
+use crate::queues::rejection::{Standalone, take};
 use crate::support::{GATEWAY_PORTS, Nsqd, assert_says, gateway_address, is_reference, post};
 
 #[test]

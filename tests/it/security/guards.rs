@@ -9,7 +9,7 @@ mod load;
 use self::capture::Capture;
 use self::cluster::{Guarded, SECRET_PREFIX};
 use self::load::Load;
-use crate::partition::in_own_network;
+use crate::cluster::partition::in_own_network;
 use crate::support::{eventually_ok, repeat_during};
 
 /// The beginning of the bodies that are published while the nodes still allow gossip without a key.

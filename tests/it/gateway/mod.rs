@@ -4,6 +4,7 @@ mod address;
 mod autoscaler;
 mod limits;
 mod outages;
+mod relay;
 mod secrets;
 mod stats;
 mod takes;

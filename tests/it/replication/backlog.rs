@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::replication::{take_all_of_channel, wait_for_replicas};
+use crate::replication::replicas::{take_all_of_channel, wait_for_replicas};
 use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, set_policy, tool};
 
 fn publish(node: &Nsqd) -> BTreeSet<String> {

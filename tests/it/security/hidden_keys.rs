@@ -92,7 +92,7 @@ fn get(address: &str, path: &str, header: &str) -> String {
 
 /// Every `GET` in the manual, which a test of the routes keeps complete.
 fn documented_paths() -> Vec<&'static str> {
-    let rows = include_str!("../../docs/http-api.md").lines();
+    let rows = include_str!("../../../docs/http-api.md").lines();
     let paths = rows.filter_map(|row| row.strip_prefix("| `GET ")?.split(['?', '`']).next());
     paths.collect()
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::replication::wait_for_replicas;
-use crate::restart::files_with_extension;
+use crate::replication::replicas::wait_for_replicas;
+use crate::storage::restart::files_with_extension;
 use crate::support::{
     Cluster, Frame, Nsqd, assert_says, eventually, is_reference, set_policy, tool,
 };

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::replication::{take_all_of_channel, wait_for_replicas};
+use crate::replication::replicas::{take_all_of_channel, wait_for_replicas};
 use crate::support::{Cluster, Nsqd, Port, eventually, is_reference};
 
 fn has_replica(node: &Nsqd) -> bool {

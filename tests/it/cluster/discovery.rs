@@ -1,7 +1,5 @@
 //! A cluster of nodes: each one answers for all.
 
-mod names;
-
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::{TcpStream, UdpSocket};

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::replication::wait_for_replicas;
+use crate::replication::replicas::wait_for_replicas;
 use crate::support::{Cluster, Nsqd, eventually, is_reference, request, socket_folder};
 
 /// Two nodes with this policy. The first has topic `t` with channel `c`.

@@ -1,14 +1,14 @@
 //! The first line of `grapevine status` and the admin's first page name the cause of a trouble.
 //!
-//! `cargo test --test it troubles:: -- --nocapture` shows how soon. `partition.rs` has the network
-//! partition.
+//! `cargo test --test it troubles:: -- --nocapture` shows how soon. `cluster/partition.rs` has the
+//! network partition.
 
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::partition::in_own_network;
+use crate::cluster::partition::in_own_network;
 use crate::support::{
     Cluster, Nsqd, Trouble, assert_says, command, command_of, eventually, eventually_ok,
     for_a_while, put_pipe, repeat_during, set_policy, tool,

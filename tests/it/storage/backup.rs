@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::replication::{take_all_of_channel, wait_for_replicas};
+use crate::replication::replicas::{take_all_of_channel, wait_for_replicas};
 use crate::support::{
     Cluster, Frame, Nsqd, Trouble, assert_says, command_of, eventually, is_reference, post,
     repeat_during, request, run_to_exit, tool,

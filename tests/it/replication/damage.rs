@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-use crate::replication::{take_all_of_channel, wait_for_replicas};
+use crate::replication::replicas::{take_all_of_channel, wait_for_replicas};
 use crate::support::{Cluster, Nsqd, Trouble, eventually, is_reference};
 
 const FLAGS: [&str; 2] = ["-replicas=2", "-takeover-after=1s"];

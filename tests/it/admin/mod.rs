@@ -1,0 +1,7 @@
+//! The web admin, and a stock nsqadmin on a cluster.
+
+mod hundred;
+mod live;
+mod nodes;
+mod own;
+mod stock;

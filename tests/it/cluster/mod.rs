@@ -1,0 +1,12 @@
+//! How nodes and clients find each other, and what holds for a whole cluster.
+
+mod discovery;
+mod drain;
+mod drain_backlog;
+mod lookupd;
+mod missed_requests;
+mod names;
+pub(crate) mod partition;
+mod pauses;
+mod stock;
+mod watch;

@@ -1,0 +1,9 @@
+//! The commands of the program, and the tools that replace those of NSQ.
+
+mod archive;
+mod bench;
+mod cluster;
+mod forwarders;
+mod spellings;
+mod test_cluster;
+mod tools;

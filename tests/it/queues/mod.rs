@@ -1,0 +1,9 @@
+//! What queues offer beyond NSQ: policies, order, dead letters and retention.
+
+mod consumers;
+mod order;
+mod policies;
+pub(crate) mod rejection;
+mod retention;
+mod retention_space;
+mod search;

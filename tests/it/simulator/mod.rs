@@ -1,0 +1,4 @@
+//! The commands of the simulator.
+
+mod simulate;
+mod what_if;
