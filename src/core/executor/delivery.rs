@@ -304,7 +304,12 @@ impl<H: Host> Executor<'_, H> {
         self.host().write_state(chapter, &state.encode(), true)?;
         self.close(chapter)?;
         let Place::Replica(replica) = self.place(chapter)? else { return Ok(()) };
-        self.host().replicator().add_history(self.host().now().mono, chapter, state, replica.end());
+        self.host().replicator().add_retained(
+            self.host().now().mono,
+            chapter,
+            state,
+            replica.end(),
+        );
         self.host().wake_driver();
         Ok(())
     }

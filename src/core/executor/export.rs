@@ -255,7 +255,7 @@ impl<H: Host> Executor<'_, H> {
             _ => return false,
         };
         let now = self.host().now().mono;
-        self.host().replicator().has_taker_for_history(now, core.name(), home)
+        self.host().replicator().has_taker_for_retained(now, core.name(), home)
     }
 
     /// The size of the largest file of finished messages that such a topic can export.

@@ -184,7 +184,7 @@ pub enum Input<'a> {
     Diverged {
         /// The chapter.
         chapter: &'a Chapter,
-        /// The node with the other history.
+        /// The node whose log differs.
         from: NodeId,
     },
     /// The answer to [`Output::Suspend`]: no consumer has a message of the chapter.

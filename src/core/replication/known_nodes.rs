@@ -198,13 +198,13 @@ mod tests {
         let drained = started.with_status(NodeStatus::Drained);
         let undone = drained.with_status(NodeStatus::Stays);
         let forgotten = undone.with_status(NodeStatus::Forgotten);
-        let history = [started, drained, undone, forgotten, KnownNode::started(6, Vec::new())];
-        for last in 0..history.len() {
+        let changes = [started, drained, undone, forgotten, KnownNode::started(6, Vec::new())];
+        for last in 0..changes.len() {
             let mut table = KnownNodes::default();
-            for entry in history[..=last].iter().rev() {
+            for entry in changes[..=last].iter().rev() {
                 table.merge(NODE, entry.clone());
             }
-            assert_eq!(table.get(NODE), Some(&history[last]));
+            assert_eq!(table.get(NODE), Some(&changes[last]));
         }
     }
 

@@ -59,7 +59,7 @@
 //! | `colocate` | keeping the chapters of an ordered topic on the same nodes |
 //! | `repair` | a lost list of channels, and when a salvage job runs |
 //! | `damage` | fetching damaged records from other replicas |
-//! | `diverge` | noticing two histories under one chapter's name |
+//! | `diverge` | noticing that the replicas of a chapter have diverged |
 //! | `settings` | replication factors, and the frames that carry settings |
 //! | `idle` | leaving idle replicas out of the regular rounds |
 //! | `output_queue`, `blocked` | the order of outputs, and topics whose disk work hangs |

@@ -90,7 +90,7 @@ pub struct SalvageJob {
     end: Position,
     /// The new chapter for records that do not continue the log. `None`: they wait.
     new: Option<Chapter>,
-    /// Whether the job is for the whole log, because another replica has another history.
+    /// Whether the job is for the whole log, because it has diverged from another replica.
     is_diverged: bool,
 }
 

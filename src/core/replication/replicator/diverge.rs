@@ -1,4 +1,4 @@
-//! Notices two histories under the name of one chapter, and separates them.
+//! Notices that the replicas of a chapter have diverged, and separates them.
 //!
 //! A process that goes back to a snapshot, with its memory, writes other records under numbers that
 //! it has used before. So two nodes compare the checksum of a record when they first exchange
@@ -104,7 +104,7 @@ impl Replicator {
         self.diverged.contains_key(chapter)
     }
 
-    /// Takes a replica out of its chapter. `other`: a node with another history, to be told.
+    /// Takes a replica out of its chapter. `other`: a node whose log differs, to be told.
     pub(super) fn diverge(&mut self, now: Moment, chapter: &Chapter, other: Option<NodeId>) {
         let replica = self.replicas.remove(chapter).expect("a replica is removed once");
         if let Some(other) = other.filter(|other| self.is_connected(*other)) {

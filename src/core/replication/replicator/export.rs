@@ -32,7 +32,7 @@ impl Replicator {
 
     /// Becomes the primary of a chapter that all nodes had forgotten, for its retained messages.
     /// Its records up to `end` and its `state` are synced.
-    pub fn add_history(
+    pub fn add_retained(
         &mut self,
         now: Moment,
         chapter: &Chapter,

@@ -86,7 +86,7 @@ impl Replicator {
             return;
         }
         let has_home = self.has_home(&chapter.topic);
-        self.take_history_back(now, chapter);
+        self.take_retained_back(now, chapter);
         if !has_home && self.request_failback(now, chapter) {
             self.take_over(now, chapter);
             return;

@@ -142,9 +142,10 @@ impl Replicator {
     pub fn needs_failback(&self, chapter: &Chapter) -> bool {
         let mut later =
             self.written_by(&chapter.topic, chapter.writer).skip_while(|(it, _)| *it <= chapter);
-        let is_delivered_here =
-            |it: &Replica| it.role() != Role::Secondary && !it.is_finished() && !it.is_history();
-        let may_be_overtaken = !self.replicas.get(chapter).is_some_and(Replica::is_history)
+        let is_delivered_here = |it: &Replica| {
+            it.role() != Role::Secondary && !it.is_finished() && !it.is_only_retained()
+        };
+        let may_be_overtaken = !self.replicas.get(chapter).is_some_and(Replica::is_only_retained)
             && (self.awaits_export(chapter) || later.any(|(_, it)| is_delivered_here(it)));
         !self.has_home(&chapter.topic) && (self.leaving == Leaving::No || may_be_overtaken)
     }
@@ -305,7 +306,7 @@ impl Replicator {
             }
             // Nodes that are short of space take no retained messages, so fewer may have to do. The
             // fastest must not get the chapter, or those of one writer would end up apart.
-            Leaving::Drains if replica.is_history() => {
+            Leaving::Drains if replica.is_only_retained() => {
                 let in_sync = replica.in_sync().iter().copied();
                 let are_complete = in_sync.clone().all(|it| replica.is_complete_at(it));
                 in_sync.filter(|_| are_complete).collect()
@@ -321,17 +322,17 @@ impl Replicator {
             Leaving::Drains => Vec::new(),
         };
         nodes.retain(|node| !replica.is_open() && self.streams.contains_key(node));
-        if self.leaving != Leaving::No && replica.is_history() {
+        if self.leaving != Leaving::No && replica.is_only_retained() {
             nodes.retain(|node| self.fits(chapter, *node, As::Primary));
         }
         // Retained messages may take long to copy. They follow, and hold up no unfinished ones.
-        (!nodes.is_empty() || !replica.is_history()).then_some(nodes)
+        (!nodes.is_empty() || !replica.is_only_retained()).then_some(nodes)
     }
 
     fn awaits_earlier_failback(&self, chapter: &Chapter) -> bool {
         let mut earlier =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        earlier.any(|(_, it)| it.wants_failback() && !it.is_finished() && !it.is_history())
+        earlier.any(|(_, it)| it.wants_failback() && !it.is_finished() && !it.is_only_retained())
     }
 
     fn set_suspended(&mut self, chapter: &Chapter, is_suspended: bool) {

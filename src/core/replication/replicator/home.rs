@@ -51,13 +51,14 @@
 //! | `wait` | the nodes that a home waits for |
 //! | `lead` | the home's side: gathering, and going on without a node |
 //! | `follow` | the other nodes' side: handing over, and replacing a home that is gone |
+//! | `held_back` | the retained messages for which the home has no space |
 //! | `relocate` | the planned move of a home that drains or stops |
 //! | `ids` | sending dedup ids to the home, and to its replicas |
 //! | `retries` | what goes with the ids, so that late messages give way to their retries |
 
 mod choice;
 mod follow;
-mod history;
+mod held_back;
 mod ids;
 mod lead;
 mod nodes;

@@ -139,7 +139,7 @@ impl Replicator {
         let replica_nodes = &replica.state().replica_nodes;
         let mut all = self.available_nodes(now);
         all.retain(|node| !replica.is_dropped_at(*node));
-        if replica.is_history() {
+        if replica.is_only_retained() {
             let role = self.role_of_replicas(chapter, replica);
             all.retain(|node| self.fits(chapter, *node, role));
         }
@@ -277,7 +277,7 @@ impl Replicator {
         let mut surplus = replica.surplus_nodes();
         if !self.is_fully_replicated(chapter, replica) {
             // Retained messages must not fill the disk of a node that only stores them.
-            surplus.retain(|node| replica.is_history() && self.has_low_disk(*node));
+            surplus.retain(|node| replica.is_only_retained() && self.has_low_disk(*node));
         }
         // Consumers that know only the writer get their messages back through its replica.
         if !self.has_home(&chapter.topic) && self.may_be_restarting(chapter.writer) {

@@ -10,7 +10,7 @@
 //! | `writing` | whether this node still writes the chapter, and which publishers wait |
 //! | `peers` | what other nodes have reported, and what was sent to them |
 //! | `ask_timer` | when to ask them again |
-//! | `history` | what is needed to notice two histories under one name |
+//! | `divergence` | what is needed to notice that two replicas have diverged |
 //! | `hole` | the repair of a log that ends before a hole |
 //! | `attempts` | earlier deliveries of unfinished messages |
 //! | `state_file` | which version of the state is saved |
@@ -20,7 +20,7 @@
 
 mod ask_timer;
 mod attempts;
-mod history;
+mod divergence;
 mod hole;
 mod peers;
 mod role;
@@ -36,8 +36,8 @@ use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Position, PriorAttempts, Ranges, Span};
 
 use self::ask_timer::AskTimer;
-pub(crate) use self::history::Comparison;
-use self::history::History;
+pub(crate) use self::divergence::Comparison;
+use self::divergence::DivergenceCheck;
 use self::hole::Hole;
 pub(crate) use self::hole::{RETRY_AFTER, SalvageKind};
 use self::peers::Peer;
@@ -81,7 +81,7 @@ pub(crate) struct Replica {
     was_found_on_disk: bool,
     hole: Option<Hole>,
     damage: Damage,
-    history: History,
+    divergence: DivergenceCheck,
 
     role: RoleState,
     writing: Writing,
@@ -140,7 +140,7 @@ impl Replica {
             was_found_on_disk: false,
             hole: None,
             damage: Damage::default(),
-            history: History::default(),
+            divergence: DivergenceCheck::default(),
             role: RoleState::secondary(now),
             writing: Writing::Closed,
             promise: Promise::default(),
@@ -173,7 +173,7 @@ impl Replica {
     ) -> Self {
         Self {
             role: RoleState::primary(now),
-            history: History::of_writer(),
+            divergence: DivergenceCheck::of_writer(),
             prior_attempts,
             was_found_on_disk: false,
             ..Self::found(now, state, end)
@@ -341,10 +341,10 @@ impl Replica {
 
     /// The first record from `freed` on whose file must stay.
     fn first_kept(&self, freed: u64) -> u64 {
-        if self.state.may_lack_channels() || self.history.is_being_compared() {
+        if self.state.may_lack_channels() || self.divergence.is_being_compared() {
             return freed;
         }
-        let free_max = self.history.first_unconfirmed(self.end.seq);
+        let free_max = self.divergence.first_unconfirmed(self.end.seq);
         self.state.first_retained(freed, free_max.max(freed))
     }
 
@@ -399,7 +399,7 @@ impl Replica {
             self.peer(from).set_awaits_end(awaits_end);
             return Admission::Misplaced;
         }
-        self.history.note_received(span, bytes);
+        self.divergence.note_received(span, bytes);
         self.next = span.end;
         Admission::Write { after, is_gap }
     }
@@ -459,7 +459,7 @@ impl Replica {
     }
 
     /// Whether the replica is needed only because its topic retains finished messages.
-    pub(crate) fn is_history(&self) -> bool {
+    pub(crate) fn is_only_retained(&self) -> bool {
         let last = self.last();
         self.is_needed() && !self.has_hole() && self.state.first_unfinished(0, last) == last
     }

@@ -30,36 +30,36 @@ impl Replicator {
     /// it has left at the writer. Only there can a replay tell that they are the same.
     pub(super) fn returns_to_writer(&self, chapter: &Chapter, replica: &Replica) -> bool {
         self.leaving == Leaving::No
-            && replica.is_history()
+            && replica.is_only_retained()
             && !self.has_home(&chapter.topic)
             && self.has_revision(chapter.writer, CAPACITY_REVISION)
             && self.fits(chapter, chapter.writer, As::Primary)
     }
 
     /// Whether this node wrote a chapter of retained messages, and another one is its primary.
-    fn is_own_history_elsewhere(&self, chapter: &Chapter, replica: &Replica) -> bool {
+    fn is_own_retained_elsewhere(&self, chapter: &Chapter, replica: &Replica) -> bool {
         chapter.writer == self.me
             && self.leaving == Leaving::No
-            && replica.is_history()
+            && replica.is_only_retained()
             && self.has_other_primary(replica)
             && !self.has_home(&chapter.topic)
     }
 
     /// Whether this node has all of such a chapter, and would not delete it as its primary.
-    fn wants_history_back(&self, chapter: &Chapter, replica: &Replica) -> bool {
-        self.is_own_history_elsewhere(chapter, replica)
+    fn wants_retained_back(&self, chapter: &Chapter, replica: &Replica) -> bool {
+        self.is_own_retained_elsewhere(chapter, replica)
             && knows_end(replica)
             && !replica.has_longer_remote()
             && self.capacity.fits(chapter, Space::new(0, stored_bytes(replica)))
     }
 
     /// Asks for a chapter of retained messages that this node wrote, once it can take it back.
-    pub(super) fn take_history_back(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn take_retained_back(&mut self, now: Moment, chapter: &Chapter) {
         let replica = &self.replicas[chapter];
-        if self.wants_history_back(chapter, replica) {
+        if self.wants_retained_back(chapter, replica) {
             self.capacity.reserve(now, chapter, Space::new(0, stored_bytes(replica)));
             self.begin_failback(now, chapter);
-        } else if self.is_own_history_elsewhere(chapter, replica) && !knows_end(replica) {
+        } else if self.is_own_retained_elsewhere(chapter, replica) && !knows_end(replica) {
             self.replicas[chapter].ask_soon(now);
         }
     }
@@ -72,7 +72,7 @@ impl Replicator {
                 && !self.has_home(topic)
                 && (self.is_expected(chapter)
                     || self.may_lose_primary(now, replica)
-                    || self.wants_history_back(chapter, replica));
+                    || self.wants_retained_back(chapter, replica));
             (replica.term().primary == self.me || is_coming) && !replica.is_stale()
         });
         covered.map(|(chapter, _)| chapter.clone()).collect()
@@ -106,7 +106,7 @@ impl Replicator {
 
     /// Whether more retained messages of a topic could leave this node: for `home`, or else for any
     /// node that stays.
-    pub fn has_taker_for_history(
+    pub fn has_taker_for_retained(
         &self,
         now: Moment,
         topic: &TopicName,
@@ -116,15 +116,15 @@ impl Replicator {
             Some(home) => home == node && !self.capacity_of(node).is_short(),
             None => self.capacity_of(node).has_any(),
         };
-        self.staying_nodes(now).any(takes) && !self.has_history_without_taker(now, topic)
+        self.staying_nodes(now).any(takes) && !self.has_retained_without_taker(now, topic)
     }
 
     /// Whether this node drains, and keeps retained messages of a topic without a home because the
     /// nodes that stay have no space.
-    fn has_history_without_taker(&self, now: Moment, topic: &TopicName) -> bool {
+    fn has_retained_without_taker(&self, now: Moment, topic: &TopicName) -> bool {
         let is_stuck = |(chapter, replica): (&Chapter, &Replica)| {
             replica.is_primary()
-                && replica.is_history()
+                && replica.is_only_retained()
                 && self.takers(now, chapter, As::Primary) == 0
         };
         self.leaving_for(topic) == Leaving::Drains

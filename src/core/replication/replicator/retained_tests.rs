@@ -17,7 +17,7 @@ const TIGHT_DISK: Capacity = Capacity::of(Space::new(400, 10_000));
 const NEAR_LIMIT: Capacity = Capacity::of(Space::new(10_000, 400));
 
 /// Node 0 writes a chapter that only the retention needs.
-fn write_history(nodes: &mut Nodes, factor: u8) -> Chapter {
+fn write_retained(nodes: &mut Nodes, factor: u8) -> Chapter {
     let chapter = nodes.write_chapter(10, 10, factor);
     nodes.finish(0, &chapter, RETAINED, 0);
     nodes.finish(0, &chapter, &channel(), 10);
@@ -40,7 +40,7 @@ fn primary_of(nodes: &Nodes, chapter: &Chapter) -> Option<usize> {
 fn a_node_that_is_short_of_space_gives_retained_messages_up_and_gets_them_again_later() {
     for count in [2, 3] {
         let mut nodes = with_home(count);
-        let chapter = write_history(&mut nodes, 2);
+        let chapter = write_retained(&mut nodes, 2);
         let replica = others_with(&nodes, &chapter)[0];
 
         nodes.set_capacity(replica, TIGHT_DISK);
@@ -68,7 +68,7 @@ fn a_drain_gives_retained_messages_only_to_a_node_that_keeps_them() {
                 continue; // a node that has a replica needs no more disk space
             }
             let mut nodes = Nodes::new(3, Config::default());
-            let chapter = write_history(&mut nodes, factor);
+            let chapter = write_retained(&mut nodes, factor);
             nodes.set_capacity(1, capacity);
             nodes.set_capacity(2, capacity);
             nodes.drain(0);
@@ -90,7 +90,7 @@ fn a_drain_gives_retained_messages_only_to_a_node_that_keeps_them() {
 fn retained_messages_return_to_their_writer_after_its_drain_if_it_has_capacity() {
     for factor in [1, 2] {
         let mut nodes = Nodes::new(3, Config::default());
-        let chapter = write_history(&mut nodes, factor);
+        let chapter = write_retained(&mut nodes, factor);
         nodes.drain(0);
         nodes.run(A_WHILE);
         nodes.set_capacity(0, TIGHT_DISK);
@@ -109,7 +109,7 @@ fn retained_messages_return_to_their_writer_after_its_drain_if_it_has_capacity()
 fn a_home_moves_to_a_node_with_capacity_for_its_retained_messages() {
     for short in [1, 2] {
         let mut nodes = with_home(3);
-        let chapter = write_history(&mut nodes, 1);
+        let chapter = write_retained(&mut nodes, 1);
         nodes.set_capacity(short, TIGHT_DISK);
         nodes.stop(0);
         assert_eq!(nodes.role(3 - short), HomeRole::Serves);
@@ -121,7 +121,7 @@ fn a_home_moves_to_a_node_with_capacity_for_its_retained_messages() {
 fn retained_messages_wait_until_their_new_home_has_capacity() {
     for capacity in [Capacity::LOW, Capacity::SHORT] {
         let mut nodes = with_home(2);
-        let chapter = write_history(&mut nodes, 1);
+        let chapter = write_retained(&mut nodes, 1);
         nodes.set_capacity(1, capacity);
         nodes.drain(0);
         nodes.run(A_WHILE);
@@ -143,7 +143,7 @@ fn retained_messages_wait_until_their_new_home_has_capacity() {
 fn a_drain_gives_other_nodes_the_retained_messages_for_which_the_home_has_no_capacity() {
     for factor in [1, 2] {
         let mut nodes = with_home(4);
-        let chapter = write_history(&mut nodes, factor);
+        let chapter = write_retained(&mut nodes, factor);
         for index in 1..4 {
             nodes.set_capacity(index, Capacity::LOW);
         }
@@ -165,7 +165,7 @@ fn a_drain_gives_other_nodes_the_retained_messages_for_which_the_home_has_no_cap
 fn a_home_takes_retained_messages_if_it_can_keep_some_of_them() {
     for (capacity, factor) in [(TIGHT_DISK, 1), (NEAR_LIMIT, 1), (Capacity::SHORT, 2)] {
         let mut nodes = with_home(2);
-        let chapter = write_history(&mut nodes, factor);
+        let chapter = write_retained(&mut nodes, factor);
         nodes.set_capacity(1, capacity);
         nodes.drain(0);
         nodes.run(A_WHILE);
@@ -176,7 +176,7 @@ fn a_home_takes_retained_messages_if_it_can_keep_some_of_them() {
 #[test]
 fn the_part_of_a_chapter_whose_retention_has_ended_needs_no_capacity() {
     let mut nodes = Nodes::new(2, Config::default());
-    let chapter = write_history(&mut nodes, 1);
+    let chapter = write_retained(&mut nodes, 1);
     nodes.finish(0, &chapter, RETAINED, 5);
     nodes.set_capacity(1, Capacity::of(Space::new(300, 300)));
     nodes.drain(0);
@@ -188,7 +188,7 @@ fn the_part_of_a_chapter_whose_retention_has_ended_needs_no_capacity() {
 fn a_drain_gives_a_node_only_as_many_chapters_as_it_has_capacity_for() {
     for capacity in [Space::new(1_200, 10_000), Space::new(10_000, 1_200)] {
         let mut nodes = Nodes::new(2, Config::default());
-        let chapters = [(); 3].map(|()| write_history(&mut nodes, 1));
+        let chapters = [(); 3].map(|()| write_retained(&mut nodes, 1));
         nodes.set_capacity(1, Capacity::of(capacity));
         nodes.drain(0);
         nodes.run(A_WHILE);
@@ -199,7 +199,7 @@ fn a_drain_gives_a_node_only_as_many_chapters_as_it_has_capacity_for() {
 #[test]
 fn a_writer_does_not_take_back_retained_messages_that_it_would_delete() {
     let mut nodes = Nodes::new(2, Config::default());
-    let chapter = write_history(&mut nodes, 2);
+    let chapter = write_retained(&mut nodes, 2);
     nodes.drain(0);
     nodes.run(A_WHILE);
     nodes.set_capacity(0, NEAR_LIMIT);
@@ -214,7 +214,7 @@ fn a_replay_waits_for_the_replica_of_a_primary_that_may_have_failed() {
     // The stream to a killed process ends before gossip knows, and that to a silent machine later.
     for notice in [Input::StreamLost(NodeId(0)), Input::Members(Vec::new())] {
         let mut nodes = Nodes::new(2, Config::default());
-        let chapter = write_history(&mut nodes, 2);
+        let chapter = write_retained(&mut nodes, 2);
         nodes.run(A_WHILE);
         assert_eq!(nodes.core(1).chapters_for_replay(nodes.now(), &chapter.topic), []);
         nodes.tell(1, notice);
@@ -225,7 +225,7 @@ fn a_replay_waits_for_the_replica_of_a_primary_that_may_have_failed() {
 #[test]
 fn a_link_that_stays_cut_holds_no_replay_back() {
     let mut nodes = Nodes::new(2, Config::default());
-    let chapter = write_history(&mut nodes, 2);
+    let chapter = write_retained(&mut nodes, 2);
     nodes.run(A_WHILE);
     nodes.cut(0, 1);
     assert_eq!(nodes.core(1).chapters_for_replay(nodes.now() + 2 * A_WHILE, &chapter.topic), []);

@@ -168,9 +168,9 @@ impl Replicator {
         }
         let left = bytes_left.unwrap_or(0) + progress.map_or(0, |it| it.unexported_bytes);
         self.report_to_home(now, topic, home, (!is_done).then_some(left));
-        let has_history = self.has_history_for_home(topic, claim);
+        let has_retained = self.has_retained_for_home(topic, claim);
         let is_settled =
-            is_done && !has_history && is_listed && self.follower_mut(topic)?.request.is_none();
+            is_done && !has_retained && is_listed && self.follower_mut(topic)?.request.is_none();
         Some(Review {
             role,
             action: PendingAction::HandOver { by: since + consumer_wait },
@@ -274,13 +274,13 @@ impl Replicator {
         let left = self.left_for_home(topic, home);
         let lacking = left.map(|replica| (replica, replica.bytes_lacking_at(home)));
         let awaited =
-            lacking.filter(|(it, bytes)| !it.is_history() || *bytes <= MOVE_REST_BYTES_MAX);
+            lacking.filter(|(it, bytes)| !it.is_only_retained() || *bytes <= MOVE_REST_BYTES_MAX);
         awaited.map(|(_, bytes)| bytes).reduce(|a, b| a + b)
     }
 
     /// Whether this node has retained messages that the home cannot replay yet.
-    pub(super) fn has_history_for_home(&self, topic: &TopicName, claim: Term) -> bool {
-        self.left_for_home(topic, claim.primary).any(Replica::is_history)
+    pub(super) fn has_retained_for_home(&self, topic: &TopicName, claim: Term) -> bool {
+        self.left_for_home(topic, claim.primary).any(Replica::is_only_retained)
     }
 
     /// Asks a home that gossip has lost for any answer, so that a silent stream is closed. Returns

@@ -307,11 +307,12 @@ impl Replicator {
             self.outputs.push_back(Output::SaveIds(topic.clone()));
         }
         let are_ids_replicated = self.replicate_ids(now, topic);
-        let has_history = !self.chapters_of(topic).any(|(_, replica)| replica.awaits_delivery(now));
+        let delivers_all =
+            !self.chapters_of(topic).any(|(_, replica)| replica.awaits_delivery(now));
         Some(self.review_move(now, topic).unwrap_or(Review {
             role: HomeRole::Serves,
             action: PendingAction::None,
-            is_settled: are_ids_replicated && has_history,
+            is_settled: are_ids_replicated && delivers_all,
             is_overdue: false,
         }))
     }
@@ -333,7 +334,7 @@ impl Replicator {
         let withheld = self.chapters_of(topic).filter(|(chapter, replica)| {
             replica.role() == Role::Secondary
                 && replica.awaits_delivery(now)
-                && !replica.is_history()
+                && !replica.is_only_retained()
                 && !self.may_take_over_as_home(chapter, replica)
         });
         let primaries = BTreeSet::from_iter(withheld.map(|(_, it)| it.term().primary));
@@ -378,7 +379,7 @@ impl Replicator {
             }
         }
         let may_follow =
-            |replica: &Replica| replica.is_history() && self.has_other_primary(replica);
+            |replica: &Replica| replica.is_only_retained() && self.has_other_primary(replica);
         self.chapters_of(topic).all(|(_, it)| !it.awaits_delivery(now) || may_follow(it))
     }
 

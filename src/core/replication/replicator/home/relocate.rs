@@ -101,7 +101,7 @@ impl Replicator {
         };
         follower.has_only_chapters()
             && self.bytes_for_home(topic, claim).is_none()
-            && !self.has_history_for_home(topic, claim)
+            && !self.has_retained_for_home(topic, claim)
     }
 
     pub(super) fn has_anything_of(&self, topic: &TopicName, home: &Home) -> bool {
@@ -136,9 +136,15 @@ impl Replicator {
     }
 
     /// The bytes of a topic's chapters that a node lacks.
-    pub(super) fn bytes_lacking(&self, topic: &TopicName, node: NodeId, with_history: bool) -> u64 {
+    pub(super) fn bytes_lacking(
+        &self,
+        topic: &TopicName,
+        node: NodeId,
+        with_retained: bool,
+    ) -> u64 {
         let needed = self.chapters_of(topic).map(|(_, replica)| replica);
-        let counted = needed.filter(|it| it.is_needed() && (with_history || !it.is_history()));
+        let counted =
+            needed.filter(|it| it.is_needed() && (with_retained || !it.is_only_retained()));
         counted.map(|replica| replica.bytes_lacking_at(node)).sum()
     }
 

@@ -195,7 +195,7 @@ impl Replica {
         self.lost_end = self.lost_end.max(peer.has.map_or(0, |has| has.seq));
         self.ask_soon(now);
         if let Some(has) = peer.has.filter(|has| peer.is_from_start && has.seq < peer.sent.seq) {
-            self.history.keep_for(node, has.seq);
+            self.divergence.keep_for(node, has.seq);
         }
     }
 
@@ -519,7 +519,7 @@ impl Replica {
 
     /// Notes that records were sent to `to`, whose last piece is in frame number `frame`.
     pub(crate) fn note_sent(&mut self, to: NodeId, span: Span, bytes: &[u8], frame: u64) {
-        self.history.note_sent(span, bytes);
+        self.divergence.note_sent(span, bytes);
         self.await_answer(to, frame);
         let peer = self.peer(to);
         peer.sent = span.end;

@@ -5,7 +5,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::Position;
 
 use super::Replica;
-use super::history::History;
+use super::divergence::DivergenceCheck;
 use super::peers::Peer;
 use super::role::RoleState;
 use crate::chapter::ChapterState;
@@ -59,7 +59,7 @@ impl Replica {
         is_at_home: bool,
     ) -> Self {
         let mut replica = Self {
-            history: History::of_writer(),
+            divergence: DivergenceCheck::of_writer(),
             is_at_home,
             promise,
             peers: in_sync.iter().map(|&node| (node, Peer::of_new_chapter())).collect(),

@@ -19,10 +19,10 @@ const COMPARISON_WAIT: Duration = Duration::from_secs(2);
 const UNCONFIRMED_ASSUMED: u64 = 1024;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct History {
+pub(super) struct DivergenceCheck {
     /// The last record that this node has received or sent.
     last_record: Option<Fingerprint>,
-    /// Until this time another node may report that it has another history.
+    /// Until this time another node may report that the two logs have diverged.
     retain_files_until: Option<Moment>,
     /// If this process has written the chapter: the end of all records that it has sent.
     sent_end: Option<u64>,
@@ -36,14 +36,14 @@ pub(super) struct History {
 pub(crate) enum Comparison {
     /// The record is the same here, or the other node has the longer log and compares.
     NoConflict,
-    /// The two have different histories.
+    /// The two logs have diverged.
     Diverged,
     /// This log is longer, so its record must be read.
     NeedsRecord,
 }
 
-impl History {
-    /// The history of a chapter that this process writes.
+impl DivergenceCheck {
+    /// The check for a chapter that this process writes.
     pub(super) fn of_writer() -> Self {
         Self { sent_end: Some(0), ..Self::default() }
     }
@@ -77,7 +77,7 @@ impl History {
 impl Replica {
     /// Whether this process has written the chapter.
     pub(crate) const fn is_original(&self) -> bool {
-        self.history.sent_end.is_some()
+        self.divergence.sent_end.is_some()
     }
 
     /// Keeps the last records of a chapter that an earlier process of this node has written, until
@@ -85,28 +85,28 @@ impl Replica {
     pub(crate) fn assume_unconfirmed(&mut self, me: NodeId) {
         let first = self.end.seq.saturating_sub(UNCONFIRMED_ASSUMED);
         for &node in self.state.replica_nodes.iter().filter(|node| **node != me) {
-            self.history.keep_for(node, first);
+            self.divergence.keep_for(node, first);
         }
     }
 
     /// The nodes for whose comparisons records are kept.
     pub(crate) fn nodes_to_compare(&self) -> impl Iterator<Item = NodeId> {
-        self.history.unconfirmed.keys().copied()
+        self.divergence.unconfirmed.keys().copied()
     }
 
     /// Keeps no more records for a comparison with `node`.
     pub(crate) fn stop_keeping_for(&mut self, node: NodeId) {
-        self.history.unconfirmed.remove(&node);
+        self.divergence.unconfirmed.remove(&node);
     }
 
     /// Notes the last record that a start has found.
     pub(crate) const fn note_last_record(&mut self, fingerprint: Fingerprint) {
-        self.history.last_record = Some(fingerprint);
+        self.divergence.last_record = Some(fingerprint);
     }
 
     /// The last record, if `to` must get it. Marks it as sent.
     pub(crate) fn last_record_for(&mut self, to: NodeId) -> Option<Fingerprint> {
-        let last_record = self.history.last_record?;
+        let last_record = self.divergence.last_record?;
         self.peer(to).begins_comparison().then_some(last_record)
     }
 
@@ -119,30 +119,30 @@ impl Replica {
     /// finished may be other messages.
     pub(crate) fn await_comparison(&mut self, now: Moment, node: NodeId) {
         let is_compared = self.peers.get(&node).is_some_and(Peer::is_compared);
-        if self.history.last_record.is_some() && !is_compared {
-            self.history.retain_files_until = Some(now + COMPARISON_WAIT);
+        if self.divergence.last_record.is_some() && !is_compared {
+            self.divergence.retain_files_until = Some(now + COMPARISON_WAIT);
         }
     }
 
     /// Whether the wait for a comparison may keep files beyond their retention.
     pub(crate) fn waits_to_free_expired_files(&self) -> bool {
-        self.history.is_being_compared() && self.state.is_retained()
+        self.divergence.is_being_compared() && self.state.is_retained()
     }
 
     /// Returns `true` once when that wait is over, so that a save can free files.
     pub(crate) fn ends_comparison(&mut self, now: Moment) -> bool {
-        self.history.retain_files_until.take_if(|until| *until <= now).is_some()
+        self.divergence.retain_files_until.take_if(|until| *until <= now).is_some()
     }
 
     /// Takes the last record of another replica. Of two nodes, the one with the longer log
     /// compares.
     pub(crate) fn compare(&mut self, now: Moment, with: NodeId, other: Fingerprint) -> Comparison {
         self.stop_keeping_for(with);
-        let own = self.history.last_record;
+        let own = self.divergence.last_record;
         if own == Some(other) {
             return Comparison::NoConflict;
         }
-        let is_unsent = self.history.sent_end.is_some_and(|sent_end| other.at.seq >= sent_end);
+        let is_unsent = self.divergence.sent_end.is_some_and(|sent_end| other.at.seq >= sent_end);
         if is_unsent || own.is_some_and(|own| own.at.seq == other.at.seq) {
             return Comparison::Diverged;
         }
@@ -150,14 +150,14 @@ impl Replica {
             return Comparison::NeedsRecord;
         }
         if own.is_some() {
-            self.history.retain_files_until = Some(now + COMPARISON_WAIT);
+            self.divergence.retain_files_until = Some(now + COMPARISON_WAIT);
         }
         Comparison::NoConflict
     }
 
     /// Whether a log that ends at `end` has more than this node, the writer, has ever sent.
     pub(crate) fn has_never_sent(&self, end: Position) -> bool {
-        self.history.sent_end.is_some_and(|sent_end| end.seq > sent_end)
+        self.divergence.sent_end.is_some_and(|sent_end| end.seq > sent_end)
     }
 
     /// Whether the `updates` of `node`, whose log ends at `end`, show that this process has gone
@@ -168,7 +168,7 @@ impl Replica {
         updates: &ChapterState,
         end: Position,
     ) -> bool {
-        let Some(sent_end) = self.history.sent_end else { return false };
+        let Some(sent_end) = self.divergence.sent_end else { return false };
         let term = updates.term.max(self.state.term);
         let deliverable_end = match term.number {
             // This process has been the only primary, so it knows all finished records.

@@ -1,7 +1,4 @@
 //! Holds retained messages back from a home that would delete them all.
-//!
-//! A home with only a part of the capacity that they need gets them, and deletes its oldest ones.
-//! Where space bounds the retention, no node ever has more, and replays would be refused for good.
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
@@ -13,13 +10,24 @@ use crate::events::Leaving;
 impl Replicator {
     /// Whether a chapter stays away from `home` until that has space. Only replays wait for it.
     pub(super) fn is_held_back(&self, chapter: &Chapter, home: NodeId) -> bool {
-        let (replica, capacity) = (&self.replicas[chapter], self.capacity_of(home));
-        (capacity.is_low() || capacity.is_short() && !replica.is_complete_at(home))
-            && replica.is_history()
-            && replica.term().primary != home
+        // Unfinished messages must reach the home whatever its disk says.
+        let replica = &self.replicas[chapter];
+        if !replica.is_only_retained() || replica.term().primary == home {
+            return false;
+        }
+
+        // We wait only if the home would delete the whole chapter at once. We do not wait until the
+        // chapter fits: if disk space limits the retention, no node ever has that much free, and
+        // the messages would never be replayed.
+        let capacity = self.capacity_of(home);
+        if capacity.is_low() {
+            return true;
+        }
+        capacity.is_short() && !replica.is_complete_at(home)
     }
 
-    /// Whether that is so while this node drains. Other nodes must then keep it for the home.
+    /// Whether this node drains while a chapter is held back from its home. Other nodes must then
+    /// keep the chapter for the home.
     pub(in crate::replicator) fn is_held_back_in_drain(&self, chapter: &Chapter) -> bool {
         let claim = self.homes.get(&chapter.topic).and_then(|home| home.claim);
         self.leaving == Leaving::Drains
@@ -34,7 +42,7 @@ impl Replicator {
     ) -> Option<NodeId> {
         let claim = self.homes.get(topic)?.claim.filter(|claim| claim.primary != self.me)?;
         let has_any = self.unexported_history.contains(topic)
-            || self.has_history_for_home(topic, claim)
+            || self.has_retained_for_home(topic, claim)
             || self
                 .chapters_of(topic)
                 .any(|(chapter, _)| self.is_held_back(chapter, claim.primary));
