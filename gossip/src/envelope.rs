@@ -30,8 +30,8 @@ pub const WIRE_VERSION: u8 = 4;
 
 /// The version in the header of a call to join, and the lowest one that a node opens.
 ///
-/// Gossip has had the same bytes since then, and a node of release 0.2.0 writes this version until
-/// it knows all members. So a header does not show that a node is too old; its record does.
+/// Gossip has had the same bytes since then, so a node that is too old can be called and named. A
+/// header does not show that a node is too old; its record does.
 pub const JOIN_VERSION: u8 = 2;
 
 /// Bytes before the body.

@@ -204,8 +204,7 @@ async fn forget(
 #[derive(Deserialize)]
 struct Drain {
     draining: bool,
-    /// `None`: the node is an older build, and empty when nothing is unfinished.
-    drained: Option<bool>,
+    drained: bool,
     unfinished: u64,
     #[serde(default)]
     awaiting_replicas: u64,
@@ -306,7 +305,7 @@ async fn wait_until_empty(servers: &Servers, node: &str) -> Result<Drain, String
             Ok(Drain { draining: false, .. }) => {
                 return Err(format!("{node}: the drain was ended"));
             }
-            Ok(drain) if drain.drained.unwrap_or(drain.unfinished == 0) => return Ok(drain),
+            Ok(drain) if drain.drained => return Ok(drain),
             Ok(drain) => progress.report(&drain.progress()),
             Err(error) => {
                 return Err(format!("{error}; it was not seen to be empty, so keep its disk"));

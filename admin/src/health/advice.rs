@@ -56,7 +56,7 @@ impl Kind {
             Self::HeldBack => {
                 "Have them delivered. If nobody needs them, delete their topic afterwards."
             }
-            Self::OlderBuild => "Upgrade the named nodes to 0.2.0.",
+            Self::OlderBuild => "Upgrade the named nodes to 0.3.0.",
             Self::OlderPolicies => "Upgrade the named nodes, or remove the new settings.",
             Self::DiskSlow => "Check what else uses the disk.",
             Self::Starting | Self::Restart => "Wait. This ends by itself.",

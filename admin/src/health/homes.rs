@@ -107,7 +107,7 @@ fn incomplete(topic: &str, missing: Vec<String>) -> Trouble {
 
 fn older_builds(nodes: Vec<String>) -> Trouble {
     let text = format!(
-        "{}: an older build than 0.2.0, which newer nodes refuse; upgrade all nodes to 0.2.0 \
+        "{}: an older build than 0.3.0, which newer nodes refuse; upgrade all nodes to 0.3.0 \
          first, or stop all nodes before you upgrade them",
         listed(&nodes, NODES_MAX)
     );

@@ -45,7 +45,7 @@ pub struct Report {
     pub stops: Vec<Stop>,
     /// The replication factors of its topics.
     pub replicas: ReplicationFactors,
-    /// How it protects its messages; `None` for a stock nsqd and for release 0.2.0.
+    /// How it protects its messages; `None` for a stock nsqd.
     pub protection: Option<Protection>,
     /// The lookup address of its gateway; empty if it has none.
     pub gateway: String,
@@ -55,7 +55,7 @@ pub struct Report {
     pub home_of: Vec<String>,
     /// Some of its topics whose home waits for a node, or has gone on without one.
     pub homes: Vec<HomeState>,
-    /// The names of the members that are older than release 0.2.0.
+    /// The names of the members that are older than release 0.3.0.
     pub older_builds: Vec<String>,
     /// Number of queues that the request selects.
     pub found: usize,

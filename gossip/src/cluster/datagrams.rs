@@ -11,7 +11,7 @@ use super::{Cluster, ClusterEvent, Output};
 use crate::NodeId;
 use crate::broadcast_queue::{DATAGRAMS_PER_ROUND_MAX, DueBroadcast, FANOUT};
 use crate::codec::{decode_datagram, encode};
-use crate::envelope::{HEADER_BYTES, OpenError, Sender, TAG_BYTES, WIRE_VERSION, claimed_sender};
+use crate::envelope::{HEADER_BYTES, OpenError, Sender, TAG_BYTES, claimed_sender};
 use crate::identity::{Identity, is_epoch_jump};
 use crate::membership::SwimRefusal;
 use crate::message::{Ask, DATAGRAM_BYTES_MAX, DELTA_OPS_MAX, Datagram, Head, Message, OwnedDelta};
@@ -55,8 +55,7 @@ impl Cluster {
         if !is_encrypted && !self.admits(now, from, Some(sender)) {
             return;
         }
-        // A node that is too old never writes this node's version.
-        if bytes[0] != WIRE_VERSION && self.is_older_process(sender.node, sender.epoch) {
+        if self.is_older_process(sender.node, sender.epoch) {
             return self.count(OpenError::Version.counter());
         }
         let is_member = self.membership.active().contains_key(&sender.node);

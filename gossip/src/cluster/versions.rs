@@ -1,13 +1,17 @@
 //! Refuses nodes that are older than the previous release.
 //!
-//! Such a node cannot open this node's datagrams or peer streams. It does take part in a join,
-//! which has a [lower version](crate::envelope::JOIN_VERSION), and so this node gets its record.
-//! From then on all that it sends is dropped, and it is soon down like any silent member.
+//! Such a node takes part in a join, which has a [lower version](crate::envelope::JOIN_VERSION),
+//! and so this node gets its record. From then on all that it sends is dropped, and it is soon down
+//! like any silent member.
 
 use super::Cluster;
 use crate::NodeId;
 use crate::envelope::WIRE_VERSION;
 use crate::node_state::{NodeState, ProducerId};
+
+/// The one release that has this wire version, and is too old all the same. Its peer streams and
+/// its frames of replication differ.
+const REFUSED_RELEASE: &str = "1.3.0+grapevine.0.2.0";
 
 impl Cluster {
     /// Acts as a node of an earlier release, for tests. It announces and opens versions up to
@@ -29,10 +33,13 @@ impl Cluster {
         node_state.is_some_and(|it| it.epoch == epoch && self.is_too_old(it))
     }
 
-    /// Whether the owner of `node_state` cannot open what this node writes.
+    /// Whether the owner of `node_state` cannot open what this node writes, or runs a release that
+    /// is refused.
     fn is_too_old(&self, node_state: &NodeState) -> bool {
         let written = self.envelopes.codec().format().version;
-        node_state.record(ProducerId::NSQD).is_some_and(|record| record.wire < written)
+        node_state.record(ProducerId::NSQD).is_some_and(|record| {
+            record.wire < written || record.producer.version == REFUSED_RELEASE
+        })
     }
 
     /// Logs the nodes that are too old, once for each node.
@@ -45,7 +52,7 @@ impl Cluster {
                 tracing::warn!(
                     %node, name = %record.producer.node(), version = %record.producer.version,
                     "a node is too old for this one, and is refused; upgrade all nodes to release \
-                     0.2.0 first, or stop all nodes before you upgrade them"
+                     0.3.0 first, or stop all nodes before you upgrade them"
                 );
             }
         }

@@ -14,8 +14,10 @@ const SETTLED: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy)]
 enum Release {
     Present,
-    /// It writes version 2, as 0.2.0 does while it starts or has an older member.
+    /// It opens the present version, and writes the lowest one.
     Previous,
+    /// It has the present wire version, and announces this version of the program.
+    Named(&'static str),
     /// It opens versions up to this one.
     Older(u8),
 }
@@ -39,8 +41,10 @@ impl Nodes {
         let node = net.start(u64::from(number), epoch, addr(number), &seeds);
         let time = net.time();
         let cluster = &mut net.nodes[node].cluster;
+        let mut producer = Producer::default();
         match release {
             Release::Present => {}
+            Release::Named(version) => producer.version = version.to_owned(),
             Release::Previous => cluster.pretend_version(WIRE_VERSION),
             Release::Older(version) => cluster.pretend_version(version),
         }
@@ -48,7 +52,7 @@ impl Nodes {
             let ring = Keyring::new(vec![Key { id: 1, secret: [1; KEY_BYTES] }], 1).unwrap();
             cluster.set_keys(time, ring, [epoch as u8; KEY_BYTES]);
         }
-        cluster.local(time, |own| own.set_producer_info(Producer::default()));
+        cluster.local(time, |own| own.set_producer_info(producer));
         net.run(SETTLED);
         node
     }
@@ -85,9 +89,11 @@ fn nodes_go_from_the_previous_release_to_this_one_and_back_one_by_one() {
 
 #[test]
 fn an_older_node_that_calls_is_named_and_stays_out_until_it_is_upgraded() {
-    for (mut nodes, version) in Nodes::both().into_iter().zip([2, 3]) {
+    let releases = [Release::Older(2), Release::Older(3), Release::Named("1.3.0+grapevine.0.2.0")];
+    let cases = releases.into_iter().flat_map(|release| Nodes::both().map(|it| (it, release)));
+    for (mut nodes, release) in cases {
         let new = nodes.start(1, Release::Present, &[]);
-        let old = nodes.start(2, Release::Older(version), &[1]);
+        let old = nodes.start(2, release, &[1]);
         let arrivals = nodes.arrivals_at(new);
         nodes.net.run(10 * SETTLED);
         assert_eq!(nodes.refused_by(new), [NodeId(2)]);
@@ -95,7 +101,7 @@ fn an_older_node_that_calls_is_named_and_stays_out_until_it_is_upgraded() {
         assert_eq!(nodes.arrivals_at(new), arrivals, "it does not come and go");
 
         nodes.net.kill(old);
-        nodes.start(2, Release::Previous, &[1]);
+        nodes.start(2, Release::Named("1.3.0+grapevine.0.3.0"), &[1]);
         assert_eq!(nodes.refused_by(new), []);
         assert_eq!(nodes.net.members(new), [1, 2].map(addr));
     }

@@ -100,26 +100,21 @@ pub(crate) enum Payload<'a> {
     HasLeft,
     /// The nodes that have told the sender so, and have not come back.
     LeftNodes(Vec<NodeId>),
-    // All further kinds are only for nodes that have announced [`NODES_REVISION`].
     /// Entries of the table of [known nodes](crate::known_nodes).
     Nodes(Vec<(NodeId, KnownNode)>),
     /// The chapter is finished up to `end`. The receiver remembers that, even without a replica.
     Finished { end: u64 },
     /// The sender wrote the chapter, and has consumers that wait for its messages.
     ConsumersWait,
-    /// Only for nodes that have announced [`FITNESS_REVISION`].
+    /// How well the sender would do as a home.
     Fitness(Fitness),
-    /// Whether the sender's disk is too full for replicas of retained messages. Only from and for
-    /// nodes that have announced [`DISK_LOW_REVISION`], and not [`CAPACITY_REVISION`].
-    DiskLow(bool),
-    /// Other frames, each of which counts as if it had come alone. Only for nodes that have
-    /// announced [`BUNDLE_REVISION`].
+    /// No release sends this. It keeps the numbers of the later variants.
+    Unused,
+    /// Other frames, each of which counts as if it had come alone.
     Bundle(Vec<&'a [u8]>),
     /// What a home has stored while nodes were missing, and the channels that have got it.
-    /// Only for nodes that have announced [`RETRIES_REVISION`].
     Retries { channels: Vec<&'a str>, records: Vec<StoredRecord> },
-    /// The sender's capacity for retained messages. Only for nodes that have announced
-    /// [`CAPACITY_REVISION`], like the next kind.
+    /// The sender's capacity for retained messages.
     Capacity(Capacity),
     /// Whether the sender has retained messages of the topic that the receiver has yet to get.
     HasHistory(bool),
@@ -200,25 +195,10 @@ pub(crate) const REVISION: u32 = ABSENCES_REVISION;
 /// The first revision in which nodes tell each other for how long others have been away.
 pub(crate) const ABSENCES_REVISION: u32 = 9;
 
-/// The first revision in which a node announces its [`Capacity`].
-pub(crate) const CAPACITY_REVISION: u32 = 8;
+/// The revision of the previous release, 0.3.0. A node with a lower one is refused.
+pub(crate) const REVISION_MIN: u32 = 8;
 
-/// The first revision in which nodes pass on the retries that a home has stored.
-pub(crate) const RETRIES_REVISION: u32 = 7;
-
-/// The first revision in which one frame carries those of many topics.
-pub(crate) const BUNDLE_REVISION: u32 = 6;
-
-/// The first revision in which a node says that its disk is nearly full.
-pub(crate) const DISK_LOW_REVISION: u32 = 5;
-
-/// The first revision in which nodes say whether they can be a home.
-pub(crate) const FITNESS_REVISION: u32 = 4;
-
-/// The first revision with the table of known nodes. Release 0.2.0 has revision 2.
-pub(crate) const NODES_REVISION: u32 = 3;
-
-/// Most entries of that table in one frame.
+/// Most entries of the table of known nodes, or of absences, in one frame.
 pub(crate) const NODES_PER_FRAME_MAX: usize = 32;
 
 /// The topic of a frame that is about no topic.
@@ -334,6 +314,9 @@ pub enum FrameError {
     /// The frame is not valid after the previous one.
     #[error("out of sequence")]
     OutOfSequence,
+    /// The sender is older than the previous release.
+    #[error("the node is older than release 0.3.0")]
+    OldRevision,
 }
 
 impl<'a> Frame<'a> {
@@ -431,7 +414,8 @@ impl Updates {
         self.parts_within(RANGES_MAX)
     }
 
-    /// The same with at most `ranges_max` ranges. Each channel keeps its first ones.
+    /// Splits the updates into parts with at most `ranges_max` ranges in all. Each channel keeps
+    /// its first ones.
     fn parts_within(&self, ranges_max: usize) -> Vec<StatePart> {
         let Self { state, is_whole } = self;
         let is_too_long = state.range_count() > ranges_max;

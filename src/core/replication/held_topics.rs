@@ -1,8 +1,8 @@
 //! The topics with homes of which a node has something. Only their homes pause when it returns.
 //!
 //! They are named in the first frame of a stream, because a home must pause before it hears
-//! anything else from a node that may have been its rival. The receiver's revision is unknown then,
-//! so the list is the payload `More`, which release 0.2.0 decodes and ignores in that frame.
+//! anything else from a node that may have been its rival. The list is that frame's payload
+//! `More`.
 //!
 //! A topic is named by a hash of four bytes. A collision costs a pause, and nothing else.
 

@@ -60,7 +60,7 @@ pub(crate) struct KnownNode {
     /// Grows with each change of the status within that epoch.
     version: u64,
     status: NodeStatus,
-    /// The addresses by which operators know it. Release 0.2.0 announces none.
+    /// The addresses by which operators know it.
     addresses: Vec<String>,
 }
 

@@ -4,7 +4,6 @@
 //! ```text
 //! both nodes   a hash of each section | the sections that differ
 //! ```
-//! Version 0.2.0 has only the first three sections, and exchanges all of them if any hash differs.
 
 use std::io;
 
@@ -12,9 +11,6 @@ use grapevine_protocol::stable_hash;
 use grapevine_replication::{Entry, SECTION_BYTES_MAX, Section, Subject};
 
 use crate::exchange::Exchange;
-
-/// The sections that version 0.2.0 exchanges.
-const OLDER_SECTIONS: [Section; 3] = [Section::Pauses, Section::Factors, Section::Policies];
 
 /// The encoding of each section.
 type Sections = [Vec<u8>; Section::ALL.len()];
@@ -31,14 +27,13 @@ pub(super) async fn swap(
         return Ok(None);
     }
     let (theirs, _) = theirs.as_chunks();
+    if theirs.len() != hashes.len() {
+        return Err(io::Error::other("the node has other sections of settings"));
+    }
+
     let mut entries = Vec::new();
     for (index, section) in Section::ALL.into_iter().enumerate() {
-        let is_wanted = if theirs.len() == hashes.len() {
-            theirs[index] != hashes[index]
-        } else {
-            OLDER_SECTIONS.contains(&section)
-        };
-        if !is_wanted {
+        if theirs[index] == hashes[index] {
             continue;
         }
         let bytes = match section {

@@ -16,8 +16,6 @@ const NOT_HOME: u8 = 1;
 const FULL: u8 = 2;
 const TOO_FEW_NODES: u8 = 3;
 const TOO_FEW_REPLICAS: u8 = 4;
-/// Only a home of release 0.2.0 sends this, when it refuses keys because of an older member.
-const OLDER_MEMBER: u8 = 5;
 const DISK_LIMIT: u8 = 6;
 const FAILED: u8 = 7;
 const NOT_SYNCED: u8 = 8;
@@ -74,7 +72,7 @@ impl Outcome {
             TOO_FEW_NODES => Some(PublishError::TooFew.into()),
             TOO_FEW_REPLICAS => Some(StoreError::TooFewReplicas),
             DISK_LIMIT => Some(StoreError::HomeDiskLimit),
-            FAILED | OLDER_MEMBER => Some(StoreError::HomeFailed(text)),
+            FAILED => Some(StoreError::HomeFailed(text)),
             NOT_SYNCED => Some(StoreError::NotSynced(io::Error::other(text))),
             _ => Some(StoreError::NoAnswer),
         };

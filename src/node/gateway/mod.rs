@@ -85,7 +85,7 @@ pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a request that other nodes could serve waits for a node that is not known to be slow.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The longest time between two heartbeats of a leg. Release 0.2.0 asks for it.
+/// The longest time between two heartbeats of a leg.
 const LEG_HEARTBEAT: Duration = Duration::from_secs(60);
 
 /// The lowest limit for an answer of another node, the same as for a frame over TCP. That node may

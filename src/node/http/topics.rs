@@ -176,7 +176,7 @@ pub(super) async fn unpause_channel(State(node): State<Arc<Node>>, query: Query)
 }
 
 /// Resumes a queue at this node, which releases the cluster's pause. With `cluster=true`, the
-/// commands of version 0.2.0 only confirm a resume of the cluster. That gives way to a later pause.
+/// request only confirms a resume of the cluster, and so it gives way to a later pause.
 async fn unpause(node: &Node, query: &Query, queue: &Queue, resume_here: impl FnOnce()) -> Outcome {
     let registry = &node.registry;
     let was_paused = cluster::is_paused(registry, queue);

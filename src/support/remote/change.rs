@@ -6,7 +6,7 @@
 //! `unpause` would end a later pause.
 //!
 //! nsqd's routes remain the way for ephemeral queues, and for the nodes that the settings do not
-//! reach: stock nsqds, nodes of version 0.2.0, and nodes that are no members of that cluster.
+//! reach: stock nsqds, and nodes that are no members of that cluster.
 
 mod record;
 mod rollout;

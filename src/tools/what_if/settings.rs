@@ -29,12 +29,7 @@ pub(super) async fn ask(servers: Servers, address: String) -> Result<Flags, Unan
     let mut flags = Vec::new();
     for (key, unit) in SETTINGS {
         let path = format!("/config/{key}");
-        let body = match servers.send(Method::GET, &address, &path, Bytes::new()).await {
-            Ok(answer) => answer.body,
-            // Release 0.2.0 lacks it. A node that is silent fails at the next key.
-            Err(_) if key == "safety" => continue,
-            Err(error) => return Err(error),
-        };
+        let body = servers.send(Method::GET, &address, &path, Bytes::new()).await?.body;
         let one = || vec![format!("{}{unit}", String::from_utf8_lossy(&body).trim())];
         let values: Vec<String> = serde_json::from_slice(&body).unwrap_or_else(|_| one());
         flags.extend(values.into_iter().map(|value| (key.replace('_', "-"), value)));

@@ -1,8 +1,7 @@
 //! The beginning of a stream.
 //!
 //! The greetings are those of gossip's encrypted streams, with the key that the opener uses.
-//! Without a key, each is an envelope with a nonce, so that the stream can get a key later. Release
-//! 0.2.0 leaves that envelope empty, and ignores its content.
+//! Without a key, each is an envelope with a nonce, so that the stream can get a key later.
 
 use std::io;
 
@@ -23,17 +22,15 @@ const GREETING_BYTES_MAX: usize = 256;
 /// The content of the first frame of both ends, which proves that they have the key.
 const PROOF: &[u8] = b"gvcp";
 
-/// The first bytes of the nonce of an end that can change the key of an open stream. Release 0.2.0
-/// takes them for random bytes, like the mark in the `ServerHello.random` of TLS 1.3.
-const CHANGES_KEYS: &[u8] = b"gvrekey1";
+/// The first bytes of the nonce of an end that can change the key of an open stream. All releases
+/// since 0.3.0 send them, and an end without them is refused.
+pub(super) const CHANGES_KEYS: &[u8] = b"gvrekey1";
 
 /// What the greetings have settled.
 pub(super) struct Greeted {
     pub(super) peer: ProcessId,
     /// The key of both directions; `None` if they are not encrypted.
     pub(super) key: Option<Key>,
-    /// Whether the other end can change the key of an open stream.
-    pub(super) changes_keys: bool,
     pub(super) sends: Direction,
     pub(super) takes: Direction,
 }
@@ -55,16 +52,20 @@ pub(super) async fn exchange(
     } else {
         return Err(invalid("unknown kind of stream"));
     };
+
     let format = keys.codec.format();
     write(socket, |bytes| sends.wrap(format, me, PROOF, bytes)).await?;
     if takes.open(format, &mut read(socket).await?).map_err(invalid)? != PROOF {
         return Err(invalid("another version"));
     }
+    if !theirs.get(HEADER_BYTES..).is_some_and(|nonce| nonce.starts_with(CHANGES_KEYS)) {
+        return Err(invalid("the node is older than release 0.3.0"));
+    }
+
     let sender = claimed_sender(&theirs).ok_or_else(|| invalid(OpenError::Truncated))?;
     Ok(Greeted {
         peer: ProcessId { node: sender.node, epoch: sender.epoch },
         key: keys.ring.and_then(|ring| ring.key(takes.key_id()).cloned()),
-        changes_keys: theirs.get(HEADER_BYTES..).is_some_and(|it| it.starts_with(CHANGES_KEYS)),
         sends,
         takes,
     })

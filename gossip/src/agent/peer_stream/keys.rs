@@ -4,7 +4,6 @@
 //! |---|---|
 //! | is no longer accepted | ends |
 //! | one of the two nodes uses | goes on |
-//! | neither uses, and runs 0.2.0 | ends, because only a new stream can have another key |
 //! | neither uses, and its change is unread | goes on, and this node reports that key as used |
 //!
 //! The last row keeps `grapevine key status` from saying that the key may be removed.
@@ -50,7 +49,6 @@ struct Open {
     node: NodeId,
     takes: Option<Key>,
     sends: Option<Key>,
-    changes_keys: bool,
     new_keys: mpsc::UnboundedSender<Option<Key>>,
     _revoke: oneshot::Sender<()>,
 }
@@ -59,7 +57,7 @@ impl Open {
     /// Lets the writer change to the key in use. Returns whether the stream may go on.
     fn follow(&mut self, ring: &Keyring) -> bool {
         let used = ring.key(ring.used());
-        if self.changes_keys && self.sends.as_ref() != used {
+        if self.sends.as_ref() != used {
             self.sends = used.cloned();
             let _ = self.new_keys.send(used.cloned()); // the stream may just be ending
         }
@@ -82,7 +80,7 @@ impl OpenStreams {
         table.by_number.retain(|_, open| {
             let id = open.takes.as_ref().map_or(0, |key| key.id);
             let is_behind = id != ring.used() && used_by(open.node) != Some(id);
-            let goes_on = open.follow(ring) && (open.changes_keys || !is_behind);
+            let goes_on = open.follow(ring);
             if goes_on && is_behind {
                 still_used = Some(id);
             }
@@ -115,7 +113,6 @@ pub(super) fn register(
         node: greeted.peer.node,
         takes: greeted.key.clone(),
         sends: greeted.key.clone(),
-        changes_keys: greeted.changes_keys,
         new_keys,
         _revoke: revoke,
     };

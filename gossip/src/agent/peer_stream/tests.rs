@@ -1,10 +1,11 @@
-//! Streams between real agents, and with an end that acts as release 0.2.0.
+//! Streams between real agents, and with an end that writes its envelopes by hand.
 
 use std::future::pending;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
+use super::greeting::CHANGES_KEYS;
 use super::*;
 use crate::Producer;
 use crate::agent::{Config, start};
@@ -172,8 +173,8 @@ async fn a_node_reports_the_old_key_until_it_has_read_that_its_streams_have_left
     eventually("a closed stream is forgotten", || shown_key(&nodes[0], &nodes[0]) == Some(2)).await;
 }
 
-/// An opener with the bytes of release 0.2.0. It never changes its key, and never hangs up.
-struct Older {
+/// An opener that writes its envelopes by hand.
+struct RawOpener {
     socket: TcpStream,
     me: ProcessId,
     codec: EnvelopeCodec,
@@ -181,40 +182,44 @@ struct Older {
     sent: u64,
 }
 
-impl Older {
+impl RawOpener {
     /// Exchanges the greetings, but sends no proof yet.
-    async fn greet(me: ProcessId, to: &Handle, key: u8) -> Self {
+    async fn greet(to: &Handle, key: u8, mark: &[u8]) -> Self {
+        let me = STRANGER;
+        let mut nonce = [7; KEY_BYTES];
+        nonce[..mark.len()].copy_from_slice(mark);
+
         let mut socket = TcpStream::connect(to.local_address()).await.unwrap();
         socket.write_all(b"legs").await.unwrap();
         let codec = EnvelopeCodec::new("default");
         let format = codec.format();
-        let mut older = Self { socket, me, codec, encrypted: None, sent: 0 };
+        let mut opener = Self { socket, me, codec, encrypted: None, sent: 0 };
         if key == 0 {
-            older.write(&older.codec.wrap(Sender::new(me, 0), &[])).await;
-            older.receive().await.unwrap();
+            opener.write(&opener.codec.wrap(Sender::new(me, 0), &nonce)).await;
+            opener.receive().await.unwrap();
         } else {
-            let (greeting, bytes) = Greeting::new(&ring(&[key]), format, me, [7; KEY_BYTES]);
-            older.write(&bytes).await;
-            let answer = older.read().await.unwrap();
-            older.encrypted = Some(greeting.finish(&ring(&[key]), format, &answer).unwrap());
+            let (greeting, bytes) = Greeting::new(&ring(&[key]), format, me, nonce);
+            opener.write(&bytes).await;
+            let answer = opener.read().await.unwrap();
+            opener.encrypted = Some(greeting.finish(&ring(&[key]), format, &answer).unwrap());
         }
-        assert_eq!(older.receive().await.unwrap(), b"gvcp");
-        older
+        assert_eq!(opener.receive().await.unwrap(), b"gvcp");
+        opener
     }
 
-    /// Opens a stream. `before_proof` runs in the middle of that.
+    /// Opens a stream whose nonce begins with `mark`. `before_proof` runs in the middle of that.
     async fn open(
-        me: ProcessId,
         to: &Handle,
         key: u8,
+        mark: &[u8],
         before_proof: impl FnOnce(),
     ) -> (Self, io::Result<Stream>) {
         let mut sockets = to.take_streams(LEG);
         let opened = async {
-            let mut older = Self::greet(me, to, key).await;
+            let mut opener = Self::greet(to, key, mark).await;
             before_proof();
-            older.send(b"gvcp").await;
-            older
+            opener.send(b"gvcp").await;
+            opener
         };
         tokio::join!(opened, async { Stream::accept(to, LEG, sockets.recv().await.unwrap()).await })
     }
@@ -251,28 +256,11 @@ impl Older {
 const STRANGER: ProcessId = ProcessId { node: NodeId(7), epoch: 1 };
 
 #[tokio::test]
-async fn a_stream_with_an_older_build_keeps_its_key_and_ends_when_neither_node_uses_that() {
-    for (old, new) in [(0, 1), (1, 2)] {
-        for is_removed in [false, true] {
-            let newer = node(&[old, new], None).await;
-            let member = node(&[old, new], Some(&newer)).await;
-            eventually("they have met", || shown_key(&newer, &member) == Some(old)).await;
-            let (mut older, stream) = Older::open(member.process(), &newer, old, || {}).await;
-            let mut stream = stream.unwrap();
-            newer.set_keys(ring(&[new, old]));
-            assert_eq!(shown_key(&newer, &newer), Some(new), "the member counts for the old key");
-            send(&mut stream, b"there").await.unwrap();
-            assert_eq!(older.receive().await.unwrap(), b"there");
-            older.send(b"back").await;
-            assert_eq!(receive(&mut stream).await.unwrap(), b"back");
-            match is_removed {
-                true => newer.set_keys(ring(&[new])),
-                false => member.set_keys(ring(&[new, old])),
-            }
-            assert_revoked(&mut stream).await;
-            drop(stream);
-            assert!(older.receive().await.is_err());
-        }
+async fn an_end_that_cannot_change_its_key_is_refused_as_too_old() {
+    for key in [0, 1] {
+        let node = node(&[0, 1], None).await;
+        let (_opener, stream) = RawOpener::open(&node, key, b"", || {}).await;
+        assert_eq!(stream.unwrap_err().to_string(), "the node is older than release 0.3.0");
     }
 }
 
@@ -280,8 +268,8 @@ async fn a_stream_with_an_older_build_keeps_its_key_and_ends_when_neither_node_u
 async fn a_key_that_is_removed_during_the_greetings_opens_no_stream() {
     for (old, new) in [(0, 1), (1, 2)] {
         let node = node(&[old, new], None).await;
-        let (_older, stream) =
-            Older::open(STRANGER, &node, old, || node.set_keys(ring(&[new]))).await;
+        let (_opener, stream) =
+            RawOpener::open(&node, old, CHANGES_KEYS, || node.set_keys(ring(&[new]))).await;
         assert_eq!(stream.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
     }
 }
@@ -290,10 +278,10 @@ async fn a_key_that_is_removed_during_the_greetings_opens_no_stream() {
 async fn a_stream_changes_neither_to_a_key_that_is_not_proven_nor_to_none() {
     for (key, refusal) in [(0, "unknown key"), (2, "forged"), (3, "unknown key")] {
         let node = node(&[1, 2], None).await;
-        let (mut older, stream) = Older::open(STRANGER, &node, 1, || {}).await;
-        let mut envelope = older.codec.wrap(Sender::new(STRANGER, 2), &[0; 16]);
+        let (mut opener, stream) = RawOpener::open(&node, 1, CHANGES_KEYS, || {}).await;
+        let mut envelope = opener.codec.wrap(Sender::new(STRANGER, 2), &[0; 16]);
         envelope[1] = key;
-        older.write(&envelope).await;
+        opener.write(&envelope).await;
         assert_eq!(receive(&mut stream.unwrap()).await.unwrap_err().to_string(), refusal);
     }
 }
@@ -301,12 +289,12 @@ async fn a_stream_changes_neither_to_a_key_that_is_not_proven_nor_to_none() {
 #[tokio::test]
 async fn a_length_beyond_the_limit_ends_a_stream_before_its_bytes_come() {
     let node = node(&[1], None).await;
-    let (mut older, stream) = Older::open(STRANGER, &node, 1, || {}).await;
+    let (mut opener, stream) = RawOpener::open(&node, 1, CHANGES_KEYS, || {}).await;
     let mut stream = stream.unwrap();
     let piece = vec![1; PIECE_BYTES];
-    let ((), received) = tokio::join!(older.send(&piece), receive(&mut stream));
+    let ((), received) = tokio::join!(opener.send(&piece), receive(&mut stream));
     assert!(received.unwrap() == piece);
-    older.socket.write_u32(65_537).await.unwrap();
+    opener.socket.write_u32(65_537).await.unwrap();
     let refusal = receive(&mut stream).await.unwrap_err().to_string();
     assert_eq!(refusal, "a frame has 65537 bytes, and the limit is 65536");
 }

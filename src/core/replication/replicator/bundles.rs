@@ -10,7 +10,7 @@ use grapevine_gossip::NodeId;
 
 use super::Replicator;
 use crate::events::Output;
-use crate::frame::{BUNDLE_REVISION, Frame, PIECE_BYTES_MAX};
+use crate::frame::{Frame, PIECE_BYTES_MAX};
 
 /// Most other outputs that are carried out while a frame waits.
 const PASSING_MAX: usize = 64;
@@ -87,7 +87,7 @@ impl Replicator {
                 {
                     return Some(next);
                 }
-                Output::Send { to, frame } if self.has_revision(to, BUNDLE_REVISION) => {
+                Output::Send { to, frame } if self.is_connected(to) => {
                     if let Some(full) = self.bundles.add(to, frame) {
                         return Some(full);
                     }

@@ -7,7 +7,7 @@ use super::Replicator;
 use super::replica::Replica;
 use crate::capacity::{Capacity, Space};
 use crate::chapter::Chapter;
-use crate::frame::{CAPACITY_REVISION, DISK_LOW_REVISION, Payload};
+use crate::frame::Payload;
 
 /// What another node is to become for a chapter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -48,34 +48,22 @@ impl Replicator {
         has_more || has_sent
     }
 
-    /// Tells a node of this one's capacity, if that is news. Returns whether it was.
+    /// Tells a connected node of this one's capacity, if that is news. Returns whether it was.
     pub(super) fn announce_capacity(&mut self, node: NodeId) -> bool {
         let capacity = self.capacity.capacity();
         let Some(stream) = self.streams.get_mut(&node) else { return false };
-        let payload = if stream.revision >= CAPACITY_REVISION
-            && capacity.differs_from(stream.sent_capacity)
-        {
-            Payload::Capacity(capacity)
-        } else if stream.revision >= DISK_LOW_REVISION
-            && capacity.is_low() != stream.sent_capacity.is_low()
-        {
-            Payload::DiskLow(capacity.is_low())
-        } else {
+        if !capacity.differs_from(stream.sent_capacity) {
             return false;
-        };
+        }
+
         stream.sent_capacity = capacity;
-        self.send_about_node(node, payload);
+        self.send_about_node(node, Payload::Capacity(capacity));
         true
     }
 
     pub(super) fn receive_capacity(&mut self, from: NodeId, capacity: Capacity) {
-        if self
-            .streams
-            .get_mut(&from)
-            .expect("the frame has come on it")
-            .capacity
-            .set_capacity(capacity)
-        {
+        let may_fit_more = self.stream_of_frame(from).capacity.set_capacity(capacity);
+        if may_fit_more {
             self.active.insert_all();
         }
     }

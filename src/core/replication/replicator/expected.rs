@@ -15,7 +15,7 @@ use grapevine_protocol::Moment;
 
 use super::Replicator;
 use crate::events::{Leaving, Member};
-use crate::frame::{FrameError, NODES_PER_FRAME_MAX, NODES_REVISION, Payload};
+use crate::frame::{FrameError, NODES_PER_FRAME_MAX, Payload};
 use crate::known_nodes::{KnownNode, KnownNodes, NodeStatus};
 
 /// For how long a new node looks for the one that it replaces, once it has the table. Gossip may
@@ -142,13 +142,11 @@ impl Replicator {
     }
 
     /// Whether this node is drained, and the nodes that stay may not know. They would wait for it
-    /// after its removal. Release 0.2.0 does that anyway.
+    /// after its removal.
     pub fn is_drain_unconfirmed(&self, now: Moment) -> bool {
-        let is_older =
-            |node: &NodeId| self.is_connected(*node) && !self.has_revision(*node, NODES_REVISION);
         self.nodes.status(self.me) == NodeStatus::Drained
             && self.confirmed_entry.as_ref() != self.nodes.get(self.me)
-            && self.staying_nodes(now).any(|node| !is_older(&node))
+            && self.staying_nodes(now).next().is_some()
     }
 
     /// Notes that an operator has given a node up.
@@ -187,7 +185,7 @@ impl Replicator {
         }
     }
 
-    /// Notes that a process of `node` has opened a stream. Release 0.2.0 says no more than that.
+    /// Notes that a process of `node` has opened a stream.
     pub(super) fn note_running(&mut self, node: NodeId, epoch: u64) {
         self.nodes.merge(node, KnownNode::started(epoch, Vec::new()));
         if self.new_until.is_some() {
@@ -208,7 +206,7 @@ impl Replicator {
     }
 
     fn send_nodes(&mut self, to: NodeId, entries: Vec<(NodeId, KnownNode)>) {
-        if self.has_revision(to, NODES_REVISION) {
+        if self.is_connected(to) {
             self.send_about_node(to, Payload::Nodes(entries));
         }
     }

@@ -56,7 +56,7 @@ impl Replicator {
 
     /// Sends all absences. The receiver must have got the table of known nodes before.
     pub(super) fn send_absences(&mut self, to: NodeId) {
-        if !self.has_revision(to, ABSENCES_REVISION) {
+        if self.streams[&to].revision < ABSENCES_REVISION {
             return;
         }
         for some in Vec::from_iter(self.absences.iter()).chunks(NODES_PER_FRAME_MAX) {

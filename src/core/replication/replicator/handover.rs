@@ -16,7 +16,7 @@ use super::capacities::As;
 use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
-use crate::frame::{NODES_REVISION, Payload, StatusKind};
+use crate::frame::{Payload, StatusKind};
 
 /// How long a node that stops waits for consumers, and for replicas that are not complete.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -117,7 +117,7 @@ impl Replicator {
         // The caller may still wait for a chapter that is finished and forgotten.
         let Some(replica) = self.replicas.get(chapter) else { return };
         let primary = replica.term().primary;
-        if self.leaving == Leaving::No && self.has_revision(primary, NODES_REVISION) {
+        if self.leaving == Leaving::No && self.is_connected(primary) {
             self.send(primary, chapter, Payload::ConsumersWait);
         }
     }

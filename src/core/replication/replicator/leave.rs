@@ -15,7 +15,7 @@ use super::failover::{rank, writer_seed};
 use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Leaving;
-use crate::frame::{NODES_REVISION, Payload, StatusKind, Updates};
+use crate::frame::{Payload, StatusKind, Updates};
 
 /// The nodes that remain after a drain cannot hold all replicas.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -157,7 +157,7 @@ impl Replicator {
             return None;
         }
         let mut nodes = self.available_nodes(now);
-        nodes.retain(|node| self.has_revision(*node, NODES_REVISION));
+        nodes.retain(|node| self.is_connected(*node));
         nodes
             .into_iter()
             .min_by_key(|node| (!replica_nodes.contains(node), rank(writer_seed(chapter), *node)))

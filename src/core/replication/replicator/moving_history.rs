@@ -14,7 +14,7 @@ use super::Replicator;
 use super::home::about;
 use super::replica::Replica;
 use crate::events::Leaving;
-use crate::frame::{CAPACITY_REVISION, Payload};
+use crate::frame::Payload;
 
 impl Replicator {
     /// Notes whether a topic with a retention has messages that are in no chapter yet.
@@ -49,7 +49,7 @@ impl Replicator {
     pub(super) fn announce_has_history(&mut self, topic: &TopicName, node: NodeId) {
         let has_any = self.home_that_lacks_history(topic) == Some(node)
             || self.drains_history_to(topic, node);
-        let stream = self.streams.get_mut(&node).filter(|it| it.revision >= CAPACITY_REVISION);
+        let stream = self.streams.get_mut(&node).filter(|it| it.revision > 0);
         let Some(sent) = stream.map(|stream| &mut stream.sent_has_history) else { return };
         let is_new = if has_any { sent.insert(topic.clone()) } else { sent.remove(topic) };
         if is_new {

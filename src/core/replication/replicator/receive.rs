@@ -13,12 +13,12 @@ use super::Replicator;
 use super::replica::{Admission, Replica, Role};
 use super::replicate::SPAN_BYTES_MAX;
 use super::stream::{Run, Stream};
-use crate::capacity::Capacity;
 use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::{Aspect, Entry, Queue, REPLICAS_MAX, Value, node_request_of};
 use crate::events::Output;
 use crate::frame::{
-    Frame, FrameError, HANGING_TOPIC, Payload, REVISION_TOPIC, StatusKind, Updates, span,
+    Frame, FrameError, HANGING_TOPIC, Payload, REVISION_MIN, REVISION_TOPIC, StatusKind, Updates,
+    span,
 };
 use crate::held_topics::HeldTopics;
 
@@ -59,7 +59,7 @@ impl Replicator {
     }
 
     /// The stream on which the frame that is being handled has arrived.
-    fn stream_of_frame(&mut self, from: NodeId) -> &mut Stream {
+    pub(super) fn stream_of_frame(&mut self, from: NodeId) -> &mut Stream {
         self.streams.get_mut(&from).expect("a stream ends only between two frames")
     }
 
@@ -106,13 +106,7 @@ impl Replicator {
             None => None,
         };
         if *chapter.topic == *REVISION_TOPIC {
-            stream.revision = chapter.number;
-            self.send_all_nodes(from);
-            self.send_absences(from);
-            self.announce_capacity(from);
-            self.announce_all_history(from);
-            self.node_reached(now, from, &HeldTopics::of_greeting(&payload));
-            return Ok(());
+            return self.receive_greeting(now, from, chapter.number, &payload);
         }
         if *chapter.topic == *HANGING_TOPIC {
             self.receive_hanging_notice(now, from);
@@ -129,6 +123,27 @@ impl Replicator {
             self.handle_payload(now, FrameSender { from, seen }, chapter, updates, payload)?;
         }
         self.send_queued(now, from);
+        Ok(())
+    }
+
+    /// Handles the first frame of a stream, and tells the node what it may have missed.
+    fn receive_greeting(
+        &mut self,
+        now: Moment,
+        from: NodeId,
+        revision: u32,
+        payload: &Payload<'_>,
+    ) -> Result<(), FrameError> {
+        if revision < REVISION_MIN {
+            return Err(FrameError::OldRevision);
+        }
+        self.stream_of_frame(from).revision = revision;
+
+        self.send_all_nodes(from);
+        self.send_absences(from);
+        self.announce_capacity(from);
+        self.announce_all_history(from);
+        self.node_reached(now, from, &HeldTopics::of_greeting(payload));
         Ok(())
     }
 
@@ -197,7 +212,7 @@ impl Replicator {
             }
             Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
-            Payload::Bundle(_) => return Err(FrameError::OutOfSequence),
+            Payload::Bundle(_) | Payload::Unused => return Err(FrameError::OutOfSequence),
             about_nodes => self.handle_node_payload(now, from, about_nodes)?,
         }
         Ok(())
@@ -217,8 +232,6 @@ impl Replicator {
             Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
 
             Payload::Capacity(capacity) => self.receive_capacity(from, capacity),
-            Payload::DiskLow(true) => self.receive_capacity(from, Capacity::LOW),
-            Payload::DiskLow(false) => self.receive_capacity(from, Capacity::UNLIMITED),
             Payload::HasLeft => self.stream_of_frame(from).has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
             _ => unreachable!("the caller handles frames about chapters and topics"),

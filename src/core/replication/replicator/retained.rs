@@ -16,7 +16,6 @@ use super::replica::Replica;
 use crate::capacity::Space;
 use crate::chapter::Chapter;
 use crate::events::Leaving;
-use crate::frame::CAPACITY_REVISION;
 
 /// How long gossip may need to suspect a node whose stream has ended. If it does not, only the link
 /// is cut, and the node goes on as a primary.
@@ -26,13 +25,13 @@ impl Replicator {
     /// Whether the writer of a chapter of retained messages should get a replica, so that it can
     /// take the chapter back.
     ///
-    /// That also unites the copies that a drain of release 0.2.0 has made with the originals that
-    /// it has left at the writer. Only there can a replay tell that they are the same.
+    /// In data from release 0.2.0, a drain has left the originals of such a chapter at the writer.
+    /// Only there can a replay tell that they are the same messages.
     pub(super) fn returns_to_writer(&self, chapter: &Chapter, replica: &Replica) -> bool {
         self.leaving == Leaving::No
             && replica.is_only_retained()
             && !self.has_home(&chapter.topic)
-            && self.has_revision(chapter.writer, CAPACITY_REVISION)
+            && self.is_connected(chapter.writer)
             && self.fits(chapter, chapter.writer, As::Primary)
     }
 

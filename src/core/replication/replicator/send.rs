@@ -40,11 +40,6 @@ impl Replicator {
         self.streams.get(&node).is_some_and(|stream| stream.revision > 0)
     }
 
-    /// Whether there is a stream to `node`, and it knows the frames of this revision.
-    pub(super) fn has_revision(&self, node: NodeId, revision: u32) -> bool {
-        self.streams.get(&node).is_some_and(|stream| stream.revision >= revision)
-    }
-
     /// Sends a frame that is about no topic.
     pub(super) fn send_about_node(&mut self, to: NodeId, payload: Payload<'_>) {
         let Some(stream) = self.streams.get_mut(&to) else { return };

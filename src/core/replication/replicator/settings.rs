@@ -1,8 +1,8 @@
 //! The replicator's share of the [`ClusterSettings`]: it holds the table, and chapters follow the
 //! replication factors in it.
 //!
-//! Nodes compare their tables apart from replication. Version 0.2.0 learns of the requests at
-//! single nodes only from frames, so these and the factors also travel on the streams.
+//! Nodes compare their tables apart from replication. The factors and the requests at single nodes
+//! also travel on the streams.
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
@@ -105,7 +105,7 @@ impl Replicator {
         self.fitted(self.full_factor_of(chapter, replica))
     }
 
-    /// The same in a cluster that is large enough.
+    /// Number of nodes that should have a chapter, if the cluster is large enough.
     pub(super) fn full_factor_of(&self, chapter: &Chapter, replica: &Replica) -> usize {
         let least = if self.config.has_safety { self.config.min_replicas } else { 1 };
         let requested = self.settings.factor(&chapter.topic).map(|factor| factor.max(least));

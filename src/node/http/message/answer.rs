@@ -119,9 +119,6 @@ pub(super) async fn answer(
         Verdict::Reject(detail) => format!("&reason={}", escaped(detail)),
         Verdict::Finish | Verdict::Unseen | Verdict::Touch(None) => String::new(),
     };
-    if matches!(verdict, Verdict::Touch(Some(_))) && has("scope") {
-        answered.confirm_timeout();
-    }
     let target = format!("{path}?scope=node{parameter}");
     answered.merge(pass_all_on(&node, &caller, &target, far).await);
     Ok(answered.into_response())

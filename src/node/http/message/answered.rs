@@ -109,9 +109,6 @@ pub(super) struct Answered {
     reason: String,
     done: usize,
     refused: Vec<Refused>,
-    /// A node of release 0.2.0 that has passed a touch with a `timeout` on fails without this.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    knows_timeout: bool,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -139,10 +136,6 @@ impl Answered {
     pub(super) fn merge(&mut self, other: Self) {
         self.done += other.done;
         self.refused.extend(other.refused);
-    }
-
-    pub(super) const fn confirm_timeout(&mut self) {
-        self.knows_timeout = true;
     }
 
     /// The first refusal, if nothing was done.

@@ -47,7 +47,7 @@ impl Session {
             }
             _ => return Ok(()),
         };
-        // A stock nsqd or release 0.2.0 would take any words.
+        // A stock nsqd would take any words.
         self.check_words(verb).await?;
         request::add_words(&mut bytes, 0, self.decoder.words());
         self.apply_answers();

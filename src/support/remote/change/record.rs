@@ -1,13 +1,9 @@
 //! Has one node record a change in the settings of its cluster.
 
-use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{Member, MembersDocument};
 
 use super::QueueRequest;
 use crate::servers::{Servers, Unanswered, query_of};
-
-/// The release whose nodes follow the cluster's pauses, but no other change of a queue.
-const VERSION_WITH_PAUSES_ONLY: &str = "1.3.0+grapevine.0.2.0";
 
 /// A change that the cluster has recorded.
 pub(super) struct Record {
@@ -40,8 +36,8 @@ impl Record {
             // recorded at some later time, and drop the messages of that time.
             let Ok(view) = servers.get::<MembersDocument>(node, "/members").await else { continue };
             match servers.post(node, &path).await {
-                Ok(_) => return Ok(Some(Self::new(request, node, view))),
-                // It lacks the route, or has not heard of the queue yet.
+                Ok(_) => return Ok(Some(Self::new(node, view))),
+                // It has not heard of the queue yet.
                 Err(error) if error.status == Some(404) => {}
                 Err(error) if error.is_refusal() || error.status.is_none() => return Err(error),
                 Err(error) => failure = failure.or(Some(error)),
@@ -50,17 +46,10 @@ impl Record {
         failure.map_or(Ok(None), Err)
     }
 
-    fn new(request: QueueRequest<'_>, asked: &str, view: MembersDocument) -> Self {
+    fn new(asked: &str, view: MembersDocument) -> Self {
         let own = view.members.iter().find(|it| it.node == view.node);
         let coordinator = own.map_or_else(|| asked.to_owned(), Member::name);
-        let mut followers = view.members;
-        // A member that is down cannot be asked for its routes, so its version has to tell.
-        if !request.operation.is_pause_or_resume() {
-            followers.retain(|it| {
-                it.producer.version == VERSION || it.producer.version != VERSION_WITH_PAUSES_ONLY
-            });
-        }
-        Self { coordinator, coordinator_id: view.node, followers }
+        Self { coordinator, coordinator_id: view.node, followers: view.members }
     }
 
     pub(super) fn coordinator(&self) -> &str {

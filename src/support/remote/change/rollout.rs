@@ -167,8 +167,6 @@ impl<'a> Rollout<'a> {
         for (node, answer) in self.servers.post_all(&running, &record.sync_path()).await {
             match answer {
                 Ok(_) => self.note_confirmed(node),
-                // An older build gets nsqd's route.
-                Err(error) if error.status == Some(404) => {}
                 Err(error) => self.note_unconfirmed(error),
             }
         }

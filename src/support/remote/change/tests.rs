@@ -17,8 +17,6 @@ const NO_ROUTE: (u16, &str) = (404, r#"{"message":"NOT_FOUND"}"#);
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Kind {
     Current,
-    /// A member of version 0.2.0, which has only the cluster's routes for pauses.
-    Older,
     /// A member that is down.
     Down,
     /// A current node of another cluster.
@@ -41,7 +39,6 @@ impl Node {
         let route = path.split('?').next().unwrap();
         let has_route = match self.kind {
             Kind::Stock => route != "/members" && !route.starts_with("/cluster/"),
-            Kind::Older => !route.starts_with("/cluster/") || route.ends_with("pause"),
             Kind::Current | Kind::Down | Kind::Stranger => true,
         };
         match (method, route) {
@@ -137,27 +134,27 @@ fn addresses(nodes: &[Unanswered]) -> Vec<String> {
 
 #[tokio::test]
 async fn followers_only_confirm_a_change_and_all_other_nodes_get_the_route_of_nsqd() {
-    use Kind::{Current, Older, Stock, Stranger};
-    let cluster = Cluster::of(&[Stock, Older, Current, Current, Stranger]).await;
+    use Kind::{Current, Stock, Stranger};
+    let cluster = Cluster::of(&[Stock, Current, Current, Stranger]).await;
     let report = cluster.make(Operation::Empty, "c").await;
     let direct = "/channel/empty?Q";
     let recorded = "/cluster/empty?Q /cluster/sync";
-    assert_eq!(cluster.changes(), [direct, direct, recorded, "/cluster/sync", direct]);
-    assert_eq!(report.done.len(), 5);
+    assert_eq!(cluster.changes(), [direct, recorded, "/cluster/sync", direct]);
+    assert_eq!(report.done.len(), 4);
     assert_eq!(report.done[0].1.dropped, 3, "a follower's messages were counted before");
 
     cluster.make(Operation::Create, "c").await;
     let direct = "/topic/create?topic=t /channel/create?Q";
     let recorded = "/cluster/create?Q /cluster/sync";
-    assert_eq!(cluster.changes(), [direct, direct, recorded, "/cluster/sync", direct]);
+    assert_eq!(cluster.changes(), [direct, recorded, "/cluster/sync", direct]);
 }
 
 #[tokio::test]
-async fn a_resume_at_an_older_node_gives_way_to_a_later_pause() {
-    let cluster = Cluster::of(&[Kind::Older, Kind::Current]).await;
+async fn a_resume_at_a_node_that_is_no_follower_gives_way_to_a_later_pause() {
+    let cluster = Cluster::of(&[Kind::Current, Kind::Stranger]).await;
     cluster.make(Operation::Resume, "c").await;
-    let older = "/cluster/unpause?Q /channel/unpause?Q&cluster=true";
-    assert_eq!(cluster.changes(), [older, "/cluster/sync"]);
+    let expected = ["/cluster/unpause?Q /cluster/sync", "/channel/unpause?Q&cluster=true"];
+    assert_eq!(cluster.changes(), expected);
 }
 
 #[tokio::test]
@@ -166,8 +163,8 @@ async fn a_node_that_is_down_applies_only_what_the_cluster_has_recorded() {
         (Kind::Current, Operation::Delete, "c", true),
         (Kind::Current, Operation::Create, "c", true),
         (Kind::Current, Operation::Empty, "c#ephemeral", false),
-        (Kind::Older, Operation::Delete, "c", false),
-        (Kind::Older, Operation::Pause, "c", true),
+        (Kind::Stock, Operation::Delete, "c", false),
+        (Kind::Current, Operation::Pause, "c", true),
     ] {
         let cluster = Cluster::of(&[running, Kind::Down]).await;
         let report = cluster.make(operation, channel).await;

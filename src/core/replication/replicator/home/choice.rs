@@ -13,7 +13,7 @@ use grapevine_protocol::{Moment, TopicName};
 use super::{MOVE_REST_BYTES_MAX, Phase};
 use crate::Replicator;
 use crate::capacity::Space;
-use crate::frame::{FITNESS_REVISION, Fitness, Payload};
+use crate::frame::{Fitness, Payload};
 use crate::replicator::capacities::{As, need_at};
 use crate::replicator::failover::rank_for_topic;
 
@@ -67,15 +67,15 @@ impl Replicator {
             let stream = self.streams.get_mut(&node).expect("it is in reach");
             let fitness =
                 Fitness { can_serve, homes, connects_to_receiver: stream.takes_connections };
-            let is_new = std::mem::replace(&mut stream.sent_fitness, fitness) != fitness;
-            if is_new && stream.revision >= FITNESS_REVISION {
+            if stream.sent_fitness != fitness {
+                stream.sent_fitness = fitness;
                 self.send_about_node(node, Payload::Fitness(fitness));
             }
         }
     }
 
     pub(in crate::replicator) fn receive_fitness(&mut self, from: NodeId, fitness: Fitness) {
-        let stream = self.streams.get_mut(&from).expect("the frame has come on it");
+        let stream = self.stream_of_frame(from);
         let before = std::mem::replace(&mut stream.fitness, fitness);
         if before.connects_to_receiver != fitness.connects_to_receiver {
             self.announce_fitness();

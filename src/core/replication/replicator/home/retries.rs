@@ -14,7 +14,7 @@ use super::{Phase, about};
 use crate::Replicator;
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{FrameError, Payload, RETRIES_REVISION};
+use crate::frame::{FrameError, Payload};
 
 /// Most records and most channels in one frame; both together fit. Further channels get late
 /// messages besides their retries.
@@ -113,7 +113,7 @@ impl Replicator {
         channels: &[ChannelName],
         records: &[Retry],
     ) {
-        if !self.has_revision(to, RETRIES_REVISION) {
+        if !self.is_connected(to) {
             return;
         }
         let channels = Vec::from_iter(channels.iter().take(CHANNELS_MAX).map(|name| &**name));
