@@ -58,7 +58,7 @@ impl<H: Host> Executor<'_, H> {
             core.review_retention(self.host().now());
             self.pass_on_updates(topic, &mut core);
             if core.has_worked_as_home() {
-                self.host().replicator().note_home_used(topic.name());
+                self.host().replicator().homes_mut().note_used(topic.name());
             }
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
             for name in core.history_to_replicate(self.host().now()) {

@@ -349,7 +349,7 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn load_homes(self) -> io::Result<bool> {
         let SharedText::Intact(text) = self.host().small_files().read_shared(SmallFile::Homes)?
         else {
-            self.host().replicator().homes_not_saved();
+            self.host().replicator().homes_mut().note_not_saved();
             return Ok(true);
         };
         let mut saved = SavedHomes::default();

@@ -60,7 +60,10 @@ impl<H: Host> Executor<'_, H> {
 
     /// Sends the replicas of a home the retries that it has stored since the last call.
     pub(crate) fn replicate_retries(self, name: &TopicName) {
-        let Some(first) = self.host().replicator().first_unreplicated_retry(name) else { return };
+        let Some(first) = self.host().replicator().homes_mut().first_unreplicated_retry(name)
+        else {
+            return;
+        };
         let Some(topic) = self.host().topic(name) else { return };
         // A disk that hangs must not hold the other topics up.
         let core = self.host().try_lock(&topic);

@@ -66,7 +66,7 @@ impl<H: Host> Executor<'_, H> {
             has_chapters |=
                 self.load_chapter(chapter, is_stale).map_err(|it| in_chapter(chapter, it))?;
         }
-        host.replicator().note_first_id(host.ids().high_water());
+        host.replicator().homes_mut().note_id(host.ids().high_water());
         let is_draining = host.replicator().leaving() == Leaving::Drains;
         for topic in host.topics() {
             if is_draining {

@@ -182,7 +182,7 @@ impl Stop {
     ) -> Moment {
         let now = executor.host().now().mono;
         let progress = if now < until { last } else { executor.progress_in_leaving_homes() };
-        if progress == last && !executor.host().replicator().awaits_consumers_of_homes() {
+        if progress == last && !executor.host().replicator().homes().awaits_consumers() {
             return until;
         }
         let wanted = now + HOME_MOVE_MAX;

@@ -36,6 +36,7 @@
 //! | file in `replicator/` | holds |
 //! |---|---|
 //! | `replica`, `replica_map` | this node's replicas, and what is known about the others |
+//! | `liveness` | which other nodes run, and since when they are gone |
 //! | `stream` | the state of the stream to one node |
 //! | `publish` | beginning chapters, and acknowledging publishes |
 //! | `ending` | when the state of other nodes ends a chapter |
@@ -103,7 +104,7 @@ mod shortage_wait;
 
 pub use self::replicator::expected::AbsentNode;
 pub use self::replicator::home::{
-    DedupIds, HOME_MOVE_MAX, HomePolicy, HomePurpose, MOVE_REST_BYTES_MAX, SavedHomes,
+    DedupIds, HOME_MOVE_MAX, HomePolicy, HomePurpose, Homes, MOVE_REST_BYTES_MAX, SavedHomes,
 };
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::leave::TooFewNodes;

@@ -33,6 +33,7 @@ pub(crate) mod idle;
 mod idle_tests;
 pub(crate) mod io_batch;
 pub(crate) mod leave;
+mod liveness;
 #[cfg(test)]
 mod model_tests;
 pub(crate) mod moving_history;
@@ -69,11 +70,11 @@ use grapevine_storage::{BACKLOG, Position, Ranges};
 
 use self::blocked::Unwritten;
 use self::bundles::Bundles;
-use self::crashes::Crashes;
 use self::diverge::Diverged;
 use self::hanging::Hanging;
 use self::home::Homes;
 use self::idle::ActiveSet;
+use self::liveness::Liveness;
 use self::output_queue::OutputQueue;
 use self::replica::{Joined, Replica, Role};
 use self::replica_map::ReplicaMap;
@@ -94,25 +95,15 @@ pub struct Replicator {
     me: NodeId,
     epoch: u64,
     config: Config,
-    /// `None` before the first `Input::Members`.
-    members: Option<BTreeMap<NodeId, Member>>,
-    /// Nodes that are gone, and since when.
-    gone: BTreeMap<NodeId, Moment>,
-    /// When the stream to such a node ended, or carried the first request that got no answer.
-    silent_since: BTreeMap<NodeId, Moment>,
-    /// When this node first got a list of members.
-    members_since: Option<Moment>,
+    liveness: Liveness,
     nodes: KnownNodes,
     absences: Absences,
-    /// Whether gossip has reached the cluster, or knows that this node is its first one.
-    has_found_cluster: bool,
     /// Until when this node may replace another one, because it has started on an empty disk.
     new_until: Option<Moment>,
     /// The nodes that have had a stream to this one until then. None of them is its predecessor.
     met_while_new: BTreeSet<NodeId>,
     /// The last entry of this node that another one has sent back.
     confirmed_entry: Option<KnownNode>,
-    crashes: Crashes,
     hanging: Hanging,
     repair_limiter: RateLimiter,
     streams: BTreeMap<NodeId, Stream>,
@@ -169,17 +160,12 @@ impl Replicator {
             me,
             epoch,
             config,
-            members: None,
-            gone: BTreeMap::new(),
-            silent_since: BTreeMap::new(),
-            members_since: None,
+            liveness: Liveness::default(),
             nodes,
             absences: Absences::default(),
-            has_found_cluster: false,
             new_until: None,
             met_while_new: BTreeSet::new(),
             confirmed_entry: None,
-            crashes: Crashes::default(),
             hanging: Hanging::default(),
             repair_limiter: RateLimiter::new(config.repair_rate),
             streams: BTreeMap::new(),
@@ -189,7 +175,6 @@ impl Replicator {
             awaiting_durability: BTreeSet::new(),
             active: ActiveSet::default(),
             settings: ClusterSettings::default(),
-
             ordered_topics: BTreeSet::new(),
             awaiting_export: BTreeSet::new(),
             capacity: CapacityAccount::new(),
@@ -280,7 +265,7 @@ impl Replicator {
             Input::Dead(node) => self.fail_over_from(now, node),
             Input::Forget(node) => self.forget_node(now, node),
             Input::Leaving(leaving) => self.set_leaving(now, leaving),
-            Input::HomeProgress(topic, progress) => self.note_progress(topic, progress),
+            Input::HomeProgress(topic, progress) => self.homes.note_progress(topic, progress),
             Input::Stalled(stalls) => self.stalled(now, stalls),
             Input::DiskChecked => self.disk_checked(now),
             Input::Wake => self.wake(now),
@@ -332,41 +317,38 @@ impl Replicator {
         if let Some(stream) = self.streams.get(&node).filter(|stream| stream.epoch >= epoch) {
             return stream.epoch == epoch;
         }
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
-        member.is_some_and(|member| member.epoch == epoch)
+        self.liveness.member(node).is_some_and(|member| member.epoch == epoch)
     }
 
-    fn set_members(&mut self, now: Moment, members: Vec<Member>) {
-        let members = members.into_iter().filter(|member| !self.is_hanging(member.node));
-        let members: BTreeMap<_, _> = members.map(|member| (member.node, member)).collect();
-        for &node in self.members.iter().flat_map(|members| members.keys()) {
-            if !members.contains_key(&node) {
-                self.gone.entry(node).or_insert(now);
-                // Its stream may still be open. Ask soon, to find out whether it answers.
-                let affected =
-                    self.replicas.values_mut().filter(|replica| replica.term().primary == node);
-                for replica in affected {
+    fn set_members(&mut self, now: Moment, mut members: Vec<Member>) {
+        members.retain(|member| !self.is_hanging(member.node));
+        let change = self.liveness.set_members(now, members.into_iter());
+
+        // After the horizon it makes no difference that a node was here.
+        let horizon = self.config.repair_after.max(self.config.forget_after);
+        let has_stream = |node| self.streams.contains_key(&node);
+        self.liveness.prune(now, horizon, has_stream);
+        self.unwritten.forget_idle_nodes();
+        for node in self.liveness.member_ids() {
+            self.nodes.merge(node, KnownNode::default());
+        }
+
+        // Homes that begin with this process wait for its restored members within this time.
+        if self.liveness.watched_for(now) >= self.config.home_timeout() * 2 {
+            self.homes.forget_restored_members();
+        }
+
+        if let Some(change) = change {
+            self.homes.note_members(now, &self.liveness, &change, has_stream);
+            self.active.insert_all();
+            // The stream to such a node may still be open. Ask soon, to see whether it answers.
+            for &node in &change.departed {
+                for replica in self.replicas.values_mut().filter(|it| it.term().primary == node) {
                     replica.ask_soon(now);
                 }
             }
         }
-        // A node may seem alive to others although no stream reaches it.
-        let streams = &self.streams;
-        let is_back = |node: &NodeId| members.contains_key(node) && streams.contains_key(node);
-        // After that it makes no difference that they were here.
-        let horizon = self.config.repair_after.max(self.config.forget_after);
-        let is_recent = |since: Moment| now.since(since) < horizon;
-        self.gone.retain(|node, since| !is_back(node) && is_recent(*since));
-        self.silent_since.retain(|_, since| is_recent(*since));
-        self.unwritten.forget_idle_nodes();
-        self.crashes.retain(|node| streams.contains_key(node) || self.gone.contains_key(node));
-        self.note_joins(&members);
-        self.note_members(now, &members);
-        if self.members.as_ref() != Some(&members) {
-            self.active.insert_all();
-        }
-        self.members = Some(members);
-        self.members_since.get_or_insert(now);
+
         self.replace_predecessors(now);
         self.count_absences(now);
     }
@@ -377,12 +359,12 @@ impl Replicator {
         }
         self.hanging.forget(node);
         self.stream_lost(now, node);
-        self.gone.remove(&node);
-        self.absences.end(node);
-        self.silent_since.remove(&node);
+
         self.streams.insert(node, Stream::new(epoch));
+        self.liveness.stream_opened(now, node, epoch);
+        self.absences.end(node);
         self.note_running(node, epoch);
-        self.crashes.note_running(now, node, epoch);
+
         self.announce_revision(node);
         self.send_all_settings(node);
         let is_concerned = |replica: &Replica| {
@@ -403,16 +385,16 @@ impl Replicator {
         // Frames for this stream must not go to the next one.
         self.outputs.drop_frames(node);
         self.bundles.drop_frames(node);
-        self.node_lost(now, node, stream.has_left);
-        self.gone.entry(node).or_insert(now);
-        self.silent_since.insert(node, stream.asked_since.unwrap_or(now));
+
+        self.homes.note_stream_lost(now, &self.liveness, node, stream.has_left);
         if stream.is_leaving {
-            self.crashes.note_clean_stop(node);
+            self.liveness.crashes_mut().note_clean_stop(node);
         }
-        self.crashes.note_stream_lost(now, node);
-        if self.crashes.is_in_loop(now, node) {
+        self.liveness.stream_lost(now, node, stream.asked_since);
+        if self.liveness.crashes().is_in_loop(now, node) {
             self.next_round = now;
         }
+
         for replica in self.replicas.values_mut() {
             replica.hang_up(node, now);
         }
@@ -423,15 +405,16 @@ impl Replicator {
     /// Ends the streams to nodes that gossip reports as gone, and that do not answer or are not
     /// expected.
     fn hang_up_on_silent(&mut self, now: Moment) {
-        let Some(members) = &self.members else { return };
+        if !self.liveness.has_list() {
+            return;
+        }
+
         let is_silent = |stream: &Stream| {
             stream.asked_since.is_some_and(|since| now.since(since) >= self.config.silence_max)
         };
-        let gone = self.streams.iter().filter(|(node, _)| !members.contains_key(node));
-        // The last list of members may be older than the start of a node.
-        let has_left =
-            |node: &NodeId| self.gone.contains_key(node) && !self.nodes.status(*node).is_expected();
-        let silent = gone.filter(|(node, stream)| is_silent(stream) || has_left(node));
+        let has_left = |node| self.liveness.is_down(node) && !self.nodes.status(node).is_expected();
+        let unlisted = self.streams.iter().filter(|(node, _)| !self.liveness.is_member(**node));
+        let silent = unlisted.filter(|(node, stream)| is_silent(stream) || has_left(**node));
         let silent = silent.map(|(&node, _)| node);
         for node in Vec::from_iter(silent) {
             self.stream_lost(now, node);
@@ -507,6 +490,16 @@ impl Replicator {
         self.reconcile(now, chapter);
     }
 
+    /// What this node knows about the homes of topics.
+    pub const fn homes(&self) -> &Homes {
+        &self.homes
+    }
+
+    /// The homes of topics, for notes that need no further step.
+    pub const fn homes_mut(&mut self) -> &mut Homes {
+        &mut self.homes
+    }
+
     /// Whether this node stops or drains.
     pub const fn leaving(&self) -> Leaving {
         self.leaving
@@ -564,7 +557,7 @@ impl Replicator {
         self.check_own_disk(now);
         self.announce_fitness();
         let chapters = self.active.begin_round(&self.replicas);
-        if self.members.is_some() {
+        if self.liveness.has_list() {
             for chapter in &chapters {
                 if self.open.contains(chapter) {
                     self.acknowledge(now, chapter); // other replicas may be better by now

@@ -70,7 +70,7 @@ pub(super) fn poll(registry: &Arc<Registry>) {
         let mut state = replication.lock();
         if state.streams.begin_opening(member.node) {
             task::spawn(streams::open(Arc::clone(registry), member.node, member.address));
-        } else if state.core.may_have_homes() && state.streams.begin_check(member.node) {
+        } else if state.core.homes().has_policy() && state.streams.begin_check(member.node) {
             task::spawn(streams::check_connection(
                 Arc::clone(registry),
                 member.node,

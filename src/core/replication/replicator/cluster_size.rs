@@ -7,7 +7,6 @@
 //!
 //! Chapters keep their whole factor. When the cluster grows, ordinary repairs add their replicas.
 
-use grapevine_gossip::NodeId;
 use grapevine_protocol::Moment;
 
 use super::Replicator;
@@ -17,7 +16,7 @@ impl Replicator {
     /// Notes that gossip has reached a seed or an earlier member, or knows that there is none. Call
     /// this after the members of that moment were passed in.
     pub const fn note_cluster_found(&mut self) {
-        self.has_found_cluster = true;
+        self.liveness.note_cluster_found();
     }
 
     /// The most replicas that a message can be expected to have.
@@ -30,11 +29,11 @@ impl Replicator {
     pub fn cluster_size(&self) -> usize {
         let most = usize::from(REPLICAS_MAX);
         let mut others = self.nodes.iter().filter(|(node, _)| *node != self.me).peekable();
-        if others.peek().is_none() && !self.has_found_cluster {
+        if others.peek().is_none() && !self.liveness.has_found_cluster() {
             return most;
         }
-        let runs = |node: NodeId| self.members.as_ref().is_some_and(|all| all.contains_key(&node));
-        1 + others.filter(|(node, _)| runs(*node) || self.expects(*node)).take(most - 1).count()
+        let counts = |node| self.liveness.is_member(node) || self.expects(node);
+        1 + others.filter(|(node, _)| counts(*node)).take(most - 1).count()
     }
 
     /// Whether the nodes that stay are too few for `-safety`. This node then stays expected until

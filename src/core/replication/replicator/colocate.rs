@@ -43,19 +43,21 @@ impl Replicator {
         let oldest = earlier.find(|(_, replica)| replica.is_primary() && !replica.is_finished());
         let Some((_, oldest)) = oldest else { return Vec::new() };
         let is_healthy = |node: &NodeId| {
-            let member = self.members.as_ref().and_then(|members| members.get(node));
-            member.is_some_and(|member| member.accepts_replicas && !member.is_suspect)
+            self.liveness.is_healthy(*node)
+                && !self.liveness.is_draining(*node)
                 && !self.is_lost(now, *node)
                 && !self.is_silent(*node, &chapter.topic)
                 && oldest.is_complete_at(*node)
         };
         let healthy = oldest.in_sync().iter().copied().filter(is_healthy);
         // A drain copies even chapters without replicas, and one node must get them all.
-        let is_handed_over = self.leaving == Leaving::Drains && !self.has_home(&chapter.topic);
+        let is_handed_over =
+            self.leaving == Leaving::Drains && !self.homes.has_home(&chapter.topic);
         let count = factor.saturating_sub(1).max(usize::from(is_handed_over));
         let followed = Vec::from_iter(healthy.take(count));
         // A new home collects the chapters from any nodes, so another zone is worth more to it.
-        let prefers_zone = self.has_home(&chapter.topic) && self.lack_other_zone(now, &followed);
+        let prefers_zone =
+            self.homes.has_home(&chapter.topic) && self.lack_other_zone(now, &followed);
         if prefers_zone { Vec::new() } else { followed }
     }
 

@@ -115,7 +115,7 @@ impl Replicator {
         if self.has_stepped_down() || self.leaving == Leaving::Stops {
             return Vec::new();
         }
-        let mut nodes = self.crashes.watched(now);
+        let mut nodes = self.liveness.crashes().watched(now);
         nodes.retain(|node| !self.is_hanging(*node));
         nodes
     }
@@ -123,14 +123,13 @@ impl Replicator {
     /// The number of expected nodes that are out of reach, although they may still run. They have
     /// neither stopped nor crashed, as far as this node knows.
     pub fn silent_nodes(&self) -> usize {
-        let may_work = |node: &&NodeId| {
-            self.crashes.may_run(**node) && self.expects(**node) && !self.is_hanging(**node)
-        };
-        self.gone.keys().filter(may_work).count()
+        let may_run = |node| self.liveness.crashes().may_run(node) && !self.is_hanging(node);
+        self.liveness.gone_nodes().filter(|node| may_run(*node) && self.expects(*node)).count()
     }
 
     pub(super) fn crashed(&mut self, now: Moment, node: NodeId) {
-        if self.crashes.note_refusal(node) {
+        let is_new_crash = self.liveness.crashes_mut().note_refusal(node);
+        if is_new_crash {
             self.active.insert_all();
             self.next_round = now;
         }

@@ -214,14 +214,14 @@ impl Replicator {
     /// if it never will.
     fn skip_records(&mut self, now: Moment, chapter: &Chapter, first: Position, others: &[NodeId]) {
         let timeout = self.repair_timeout();
-        if self.members.is_none() {
+        if !self.liveness.has_list() {
             return;
         }
         let replica = &self.replicas[chapter];
         let search = &replica.damage().spans[&first];
         let mut unknown = others.iter().filter(|node| !search.lacking.contains(node));
         let is_gone_for_long = |node: &NodeId| {
-            let since = self.gone.get(node).copied().or(self.members_since);
+            let since = self.liveness.away_since(*node);
             !self.streams.contains_key(node) && since.is_some_and(|it| now.since(it) >= timeout)
         };
         let is_lacking_here = search.lacking.contains(&self.me);

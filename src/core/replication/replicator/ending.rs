@@ -80,7 +80,7 @@ impl Replicator {
         // A drain cannot end while its node gets new records.
         let holds_up_drain = has_unavailable
             && available.len() + 1 >= min_replicas.max(2)
-            && nodes.iter().any(|node| self.is_draining_member(*node));
+            && nodes.iter().any(|node| self.liveness.is_draining(*node));
         if holds_up_drain {
             return true;
         }
@@ -109,10 +109,9 @@ impl Replicator {
 
     /// Whether an in-sync replica that publishers do not wait for is worth keeping all the same.
     pub(super) fn is_only_late(&self, now: Moment, replica: &Replica, node: NodeId) -> bool {
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
         let timeout = self.config.replication_timeout * LATE_TIMEOUTS_MAX;
         !self.is_lost(now, node)
-            && member.is_some_and(|member| !member.is_suspect)
+            && self.liveness.is_healthy(node)
             && !replica.has_refused(node)
             && !replica.is_late_at(now, node, timeout)
     }

@@ -6,7 +6,6 @@
 //! next stream. That a node is no longer expected is also passed on, because it cannot repeat that
 //! to the nodes that did not hear it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -14,7 +13,7 @@ use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::Moment;
 
 use super::Replicator;
-use crate::events::{Leaving, Member};
+use crate::events::Leaving;
 use crate::frame::{FrameError, NODES_PER_FRAME_MAX, Payload};
 use crate::known_nodes::{KnownNode, KnownNodes, NodeStatus};
 
@@ -51,7 +50,9 @@ impl Replicator {
     /// What to save for the next process, if that has changed since the last call. A node that
     /// takes no part in replication saves nothing.
     pub fn take_unsaved_nodes(&mut self) -> Option<String> {
-        self.members.as_ref()?;
+        if !self.liveness.has_list() {
+            return None;
+        }
         // Without its own entry, the next process goes on looking for a predecessor.
         self.nodes.take_unsaved(self.new_until.map(|_| self.me))
     }
@@ -60,7 +61,7 @@ impl Replicator {
     pub(super) fn expects(&self, node: NodeId) -> bool {
         mutant!(ExpectsRemovedNode, return self.nodes.status(node) != NodeStatus::Forgotten);
         let Some(entry) = self.nodes.get(node) else { return true };
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        let member = self.liveness.member(node);
         entry.status().is_expected()
             || self.streams.contains_key(&node)
             || member.is_some_and(|member| member.epoch > entry.epoch())
@@ -68,11 +69,11 @@ impl Replicator {
 
     /// How long a node has been away, as far as this process knows. `None`: it is here.
     pub(super) fn absence_of(&self, now: Moment, node: NodeId) -> Option<Duration> {
-        if let Some(since) = self.gone.get(&node) {
-            return Some(now.since(*since));
+        if let Some(absence) = self.liveness.gone_for(now, node) {
+            return Some(absence);
         }
         let is_here = node == self.me || self.streams.contains_key(&node);
-        (!is_here).then(|| now.since(self.members_since.unwrap_or(now)))
+        (!is_here).then(|| self.liveness.watched_for(now))
     }
 
     /// How much longer an absent node may take to return, of `-repair-after`. `None`: it is not
@@ -85,15 +86,15 @@ impl Replicator {
     /// The other nodes that are expected and do not drain, whether they run or not.
     pub(super) fn staying_nodes(&self, now: Moment) -> impl Iterator<Item = NodeId> {
         let stays = move |node: &NodeId| {
-            let is_member = self.members.as_ref().is_some_and(|all| all.contains_key(node));
-            self.means_to_stay(*node) && (is_member || !self.is_forgotten(now, *node))
+            self.means_to_stay(*node)
+                && (self.liveness.is_member(*node) || !self.is_forgotten(now, *node))
         };
         self.nodes.iter().map(|(node, _)| node).filter(|node| *node != self.me).filter(stays)
     }
 
     /// Whether another node neither drains nor was removed, however long it has been away.
     fn means_to_stay(&self, node: NodeId) -> bool {
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        let member = self.liveness.member(node);
         let is_new =
             member.zip(self.nodes.get(node)).is_some_and(|(it, entry)| it.epoch > entry.epoch());
         member.is_none_or(|member| member.accepts_replicas)
@@ -173,16 +174,9 @@ impl Replicator {
     }
 
     fn stop_waiting_for(&mut self, now: Moment, node: NodeId) {
-        self.end_warnings_about(node);
+        self.homes.end_warnings_about(node);
         self.active.insert_all();
         self.next_round = now;
-    }
-
-    /// Enters the members that have joined.
-    pub(super) fn note_joins(&mut self, members: &BTreeMap<NodeId, Member>) {
-        for &node in members.keys() {
-            self.nodes.merge(node, KnownNode::default());
-        }
     }
 
     /// Notes that a process of `node` has opened a stream.
@@ -230,7 +224,8 @@ impl Replicator {
             if node == from && entry.status() == NodeStatus::Drained {
                 self.send_nodes(from, vec![(node, entry.clone())]);
             }
-            if !self.nodes.merge(node, entry.clone()) {
+            let is_new = self.nodes.merge(node, entry.clone());
+            if !is_new {
                 continue;
             }
             if !self.expects(node) {
@@ -261,12 +256,16 @@ impl Replicator {
     /// Lets a node with an empty disk take the place of the absent ones that had its address.
     /// Nodes behind a load balancer share an address, and replace nobody.
     pub(super) fn replace_predecessors(&mut self, now: Moment) {
-        if self.new_until.take_if(|until| *until <= now).is_some() {
+        if self.new_until.is_some_and(|until| until <= now) {
+            self.new_until = None;
             self.nodes.note_not_saved();
         }
-        let own = self.nodes.get(self.me).filter(|_| self.new_until.is_some());
-        let Some((own, members)) = own.zip(self.members.as_ref()) else { return };
-        let runs = |node: &NodeId| members.contains_key(node) || self.met_while_new.contains(node);
+        let Some(own) = self.nodes.get(self.me).filter(|_| self.new_until.is_some()) else {
+            return;
+        };
+
+        let runs =
+            |node: &NodeId| self.liveness.is_member(*node) || self.met_while_new.contains(node);
         let mut replaced = Vec::new();
         for address in own.addresses() {
             let others = self

@@ -85,7 +85,7 @@ impl Replicator {
             self.metrics.failovers += u64::from(has_taken_over && is_failover);
             return;
         }
-        let has_home = self.has_home(&chapter.topic);
+        let has_home = self.homes.has_home(&chapter.topic);
         self.take_retained_back(now, chapter);
         if !has_home && self.request_failback(now, chapter) {
             self.take_over(now, chapter);
@@ -93,7 +93,7 @@ impl Replicator {
         }
         let replica = &self.replicas[chapter];
         let term = replica.term();
-        let keeps_crashing = self.crashes.is_in_loop(now, term.primary)
+        let keeps_crashing = self.liveness.crashes().is_in_loop(now, term.primary)
             && !self.streams.contains_key(&term.primary)
             && !has_home;
         if self.has_other_primary(replica) && !keeps_crashing {
@@ -127,14 +127,14 @@ impl Replicator {
         let replica = &self.replicas[chapter];
         let term = replica.term();
         let turn = self.failover_turn(chapter, replica);
-        if self.has_home(&chapter.topic) {
+        if self.homes.has_home(&chapter.topic) {
             // The home takes the chapter over. This node does so only for what the home cannot get.
             self.config.takeover_after + FAILOVER_STEP + turn
         } else if replica.is_vacant() {
             turn
         } else if term.primary == self.me {
             Duration::ZERO
-        } else if self.crashes.has_crashed(term.primary) {
+        } else if self.liveness.crashes().has_crashed(term.primary) {
             sometimes!("failover_after_crash");
             turn
         } else if keeps_crashing {
@@ -156,7 +156,7 @@ impl Replicator {
     /// Whether `-takeover-after` has passed since a node failed, which gossip found only later.
     fn is_overdue(&self, now: Moment, node: NodeId, turn: Duration) -> bool {
         let timeout = self.config.takeover_after + turn;
-        self.silent_since.get(&node).is_some_and(|since| now.since(*since) >= timeout)
+        self.liveness.silent_for(now, node).is_some_and(|silence| silence >= timeout)
     }
 
     /// How much longer than the first replica this node waits. The last primary comes first, if it
@@ -198,12 +198,8 @@ impl Replicator {
         let known = self.replicas[chapter].term();
         if (known.primary, known.epoch) != (self.me, self.epoch) {
             let term = Term { number: known.number + 1, primary: self.me, epoch: self.epoch };
-            self.apply_updates(
-                now,
-                chapter,
-                &ChapterState { term, ..ChapterState::default() },
-                None,
-            );
+            let updates = ChapterState { term, ..ChapterState::default() };
+            self.apply_updates(now, chapter, &updates, None);
         }
     }
 
@@ -244,8 +240,8 @@ impl Replicator {
     /// The nodes that a candidate asks: all of them. The last primary may have made replicas that
     /// this node does not know.
     fn nodes_to_ask(&self, chapter: &Chapter) -> BTreeSet<NodeId> {
-        let members = self.members.iter().flatten().map(|(&node, _)| node);
-        let mut asked: BTreeSet<NodeId> = members.chain(self.streams.keys().copied()).collect();
+        let mut asked = BTreeSet::from_iter(self.liveness.member_ids());
+        asked.extend(self.streams.keys());
         mutant!(
             AsksOnlyKnownReplicas,
             asked.retain(|node| self.replicas[chapter].state().replica_nodes.contains(node))

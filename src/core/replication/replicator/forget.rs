@@ -49,9 +49,7 @@ impl Replicator {
     }
 
     fn is_present(&self, node: NodeId) -> bool {
-        node == self.me
-            || self.streams.contains_key(&node)
-            || self.members.as_ref().is_some_and(|members| members.contains_key(&node))
+        node == self.me || self.streams.contains_key(&node) || self.liveness.is_member(node)
     }
 
     /// Sends all absences. The receiver must have got the table of known nodes before.
@@ -75,7 +73,7 @@ impl Replicator {
             let Some(entry) = self.nodes.get(node) else { continue };
             // The sender may have been cut off from a node that this one has seen all the time.
             let may_have_seen_it = self.is_present(node)
-                || self.gone.contains_key(&node)
+                || self.liveness.is_gone(node)
                 || entry.status().is_expected() && self.new_until.is_none();
             if !may_have_seen_it {
                 self.absences.merge(node, entry, theirs);

@@ -83,7 +83,7 @@ impl Replicator {
 
     /// The unfinished chapters that this node has written for a topic, and whose primary it is not.
     pub fn own_chapters_for_failback(&self, topic: &TopicName) -> Vec<Chapter> {
-        if self.has_home(topic) {
+        if self.homes.has_home(topic) {
             return Vec::new();
         }
         let all = self.written_by(topic, self.me).filter(|(_, it)| it.may_fail_back());
@@ -132,7 +132,7 @@ impl Replicator {
     pub fn is_expected(&self, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
         let is_wanted = replica.wants_failback() && self.needs_failback(chapter);
-        let lacks_primary = self.members.is_some() && !self.has_other_primary(replica);
+        let lacks_primary = self.liveness.has_list() && !self.has_other_primary(replica);
         replica.term().primary == self.me || (is_wanted || lacks_primary) && replica.is_needed()
     }
 
@@ -147,11 +147,11 @@ impl Replicator {
         };
         let may_be_overtaken = !self.replicas.get(chapter).is_some_and(Replica::is_only_retained)
             && (self.awaits_export(chapter) || later.any(|(_, it)| is_delivered_here(it)));
-        !self.has_home(&chapter.topic) && (self.leaving == Leaving::No || may_be_overtaken)
+        !self.homes.has_home(&chapter.topic) && (self.leaving == Leaving::No || may_be_overtaken)
     }
 
     pub(super) fn begin_failback(&mut self, now: Moment, chapter: &Chapter) {
-        if !self.has_home(&chapter.topic) && self.replicas[chapter].begin_failback(now) {
+        if !self.homes.has_home(&chapter.topic) && self.replicas[chapter].begin_failback(now) {
             self.next_round = now;
         }
     }
@@ -224,7 +224,7 @@ impl Replicator {
 
     /// Takes the next step of the handover of `chapter` and the others of its writer, if any.
     pub(super) fn hand_over(&mut self, now: Moment, chapter: &Chapter) {
-        if self.has_home(&chapter.topic) {
+        if self.homes.has_home(&chapter.topic) {
             // The topic may have got its home in the middle of a handover.
             self.set_suspended(chapter, false);
             self.forget_failback_request(chapter);

@@ -6,7 +6,7 @@
 //! The other nodes treat it as down, once a write to their own disk has been quick. If all disks
 //! hang at once, as on one storage system, a failover would help nobody.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -16,7 +16,7 @@ use grapevine_protocol::{Moment, TopicName};
 use super::Replicator;
 use super::replica::Role;
 use crate::chapter::Chapter;
-use crate::events::{Config, Member, Output};
+use crate::events::{Config, Output};
 use crate::frame::{Frame, HANGING_TOPIC, Payload};
 
 /// A healthy disk under load may take nearly this long for one operation.
@@ -69,7 +69,7 @@ impl Replicator {
 
     /// Whether gossip lists another node, which could take over from this one.
     pub fn has_other_members(&self) -> bool {
-        self.members.as_ref().is_some_and(|members| !members.is_empty())
+        self.liveness.members().next().is_some()
     }
 
     /// Steps down, or takes part again. The caller then closes all streams. `stalls` is as in
@@ -94,7 +94,7 @@ impl Replicator {
         let shared = self.replicas.iter().filter(|(chapter, replica)| {
             replica.role() != Role::Secondary
                 && replica.state().replica_nodes.len() > 1
-                && !self.has_home(&chapter.topic)
+                && !self.homes.has_home(&chapter.topic)
         });
         for chapter in Vec::from_iter(shared.map(|(chapter, _)| chapter.clone())) {
             self.active.insert(&chapter);
@@ -145,9 +145,8 @@ impl Replicator {
         sometimes!("hanging_node_replaced");
         self.hanging.check = Check::default();
         self.hanging.down.append(&mut self.hanging.unchecked);
-        if let Some(members) = self.members.as_ref().map(BTreeMap::values) {
-            let members: Vec<Member> = members.copied().collect();
-            self.set_members(now, members);
+        if self.liveness.has_list() {
+            self.set_members(now, self.liveness.members().copied().collect());
         }
         self.next_round = now;
     }

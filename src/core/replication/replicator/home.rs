@@ -45,6 +45,9 @@
 //! | file in `home/` | holds |
 //! |---|---|
 //! | `table` | the topics with homes, and which of them need a review |
+//! | `topic` | the claim for one topic, and the nodes that its home misses |
+//! | `leader`, `follower` | the state of a home, and of another node |
+//! | `moves` | when homes take the last steps of a move |
 //! | `nodes` | which nodes take part, and since when they are out of reach |
 //! | `status` | the frames about claims |
 //! | `choice` | which nodes can be a home, and which one becomes it |
@@ -58,39 +61,39 @@
 
 mod choice;
 mod follow;
+mod follower;
 mod held_back;
 mod ids;
 mod lead;
+mod leader;
+mod moves;
 mod nodes;
 mod relocate;
 mod retries;
 mod status;
 mod table;
+mod topic;
 mod wait;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
-use self::follow::Follower;
 pub use self::ids::DedupIds;
-use self::lead::{Leader, Missing};
-pub use self::relocate::{HOME_MOVE_MAX, MOVE_REST_BYTES_MAX};
-pub(crate) use self::retries::StoredRecord;
-pub(super) use self::table::Homes;
-pub use self::table::{HomePolicy, HomePurpose, SavedHomes};
-use self::wait::Wait;
+pub use self::moves::HOME_MOVE_MAX;
+pub use self::relocate::MOVE_REST_BYTES_MAX;
+pub(crate) use self::retries::{StoredRecord, decode_retries};
+pub use self::table::{HomePolicy, HomePurpose, Homes, SavedHomes};
+use self::topic::Phase;
 use super::Replicator;
 use super::capacities::As;
 use super::failover::rank_for_topic;
 use super::replica::Replica;
 use crate::chapter::{Chapter, ChapterState, Term};
-use crate::events::{Leaving, Output};
+use crate::events::{Config, Leaving, Output};
 use crate::frame::{HomeStep, StatusKind};
-use crate::home_role::{HomeChange, HomeProgress, HomeReport, HomeRole, PendingAction};
+use crate::home_role::{HomeReport, HomeRole, PendingAction};
 
 /// Shortest time for which a node is waited for. Streams to other nodes open within a second.
 const HOME_TIMEOUT_MIN: Duration = Duration::from_secs(2);
@@ -98,38 +101,11 @@ const HOME_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// How long a node remembers at least the home of a topic of which it has nothing.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
-/// What this node knows about the home of one topic.
-#[derive(Debug)]
-struct Home {
-    claim: Option<Term>,
-    phase: Phase,
-    /// Whether this node has the topic, and whether new messages get replicas.
-    has_topic: bool,
-    is_replicated: bool,
-    /// The nodes without which a home has gone on. The next home inherits them.
-    missing: BTreeMap<NodeId, Missing>,
-    /// The earlier homes that are not known to have handed over. A new home waits for them, even if
-    /// they are no members any more.
-    earlier_homes: BTreeSet<NodeId>,
-    /// Whether a home has confirmed an answer of this process. Its `missing` then replaces what the
-    /// last process knew of the members.
-    has_followed: bool,
-    /// The highest message id that another node has reported.
-    highest_id: u64,
-    /// What the caller was last told, and what it has reported since.
-    announced: Option<HomeChange>,
-    progress: Option<HomeProgress>,
-    /// Since when the topic's publishes or channels wait.
-    waits_since: Option<Moment>,
-    used_at: Moment,
-}
-
-#[derive(Debug)]
-enum Phase {
-    /// This node asks the others for their claim. `None`: it has no list of members yet.
-    Asking(Option<Wait>),
-    Following(Follower),
-    Leading(Box<Leader>),
+impl Config {
+    /// How long a home waits for a node that is out of reach, or makes no progress.
+    pub(super) fn home_timeout(&self) -> Duration {
+        self.takeover_after.max(HOME_TIMEOUT_MIN)
+    }
 }
 
 /// A node that must get all records of a chapter, whatever the replication factor.
@@ -165,34 +141,6 @@ impl Review {
     }
 }
 
-impl Home {
-    fn new(claim: Option<Term>, now: Moment) -> Self {
-        Self {
-            claim,
-            phase: Phase::Asking(None),
-            has_topic: false,
-            is_replicated: false,
-            missing: BTreeMap::new(),
-            earlier_homes: BTreeSet::new(),
-            has_followed: false,
-            highest_id: 0,
-            announced: None,
-            progress: None,
-            waits_since: None,
-            used_at: now,
-        }
-    }
-
-    fn role(&self) -> HomeRole {
-        self.announced.map_or(HomeRole::Unknown, |change| change.role)
-    }
-
-    /// What the caller has reported since it was given this role.
-    fn progress_as(&self, role: HomeRole) -> Option<HomeProgress> {
-        self.progress.filter(|_| self.role() == role)
-    }
-}
-
 /// Whether `claim` wins against `known`. Of two simultaneous claims, the hash of the topic decides,
 /// so that homes are spread over the nodes.
 fn is_greater(topic: &TopicName, claim: Term, known: Option<Term>) -> bool {
@@ -201,6 +149,16 @@ fn is_greater(topic: &TopicName, claim: Term, known: Option<Term>) -> bool {
 }
 
 impl Replicator {
+    /// Takes what the last process has saved. Call this before the policy is set.
+    pub fn restore_homes(&mut self, saved: SavedHomes) {
+        self.homes.restore(saved);
+    }
+
+    /// What to save for the next process, if that has changed since the last call.
+    pub fn take_unsaved_homes(&mut self) -> Option<SavedHomes> {
+        self.homes.take_unsaved(&self.liveness)
+    }
+
     /// Sets which topics need a home. The caller then [notes](Self::note_topic) those that it has.
     pub fn set_home_policy(&mut self, now: Moment, policy: HomePolicy) {
         for topic in self.homes.set_policy(policy) {
@@ -219,26 +177,19 @@ impl Replicator {
     /// Notes that this node has a topic, and whether its new messages get replicas.
     pub fn note_topic(&mut self, now: Moment, topic: &TopicName, is_replicated: bool) {
         if let Some(home) = self.homes.insert(topic, now) {
-            home.has_topic = true;
-            home.is_replicated = is_replicated;
+            home.note_topic(is_replicated);
             self.review_homes(now);
         }
-    }
-
-    /// Whether a topic has a home, or waits for one. Its chapters then go only to that node.
-    pub(super) fn has_home(&self, topic: &TopicName) -> bool {
-        self.homes.get(topic).is_some()
     }
 
     /// Whether this node hands the chapters of a topic over one writer at a time. Those of a topic
     /// with a home move with the home.
     pub(super) fn leaving_for(&self, topic: &TopicName) -> Leaving {
-        if self.leaving == Leaving::No || self.has_home(topic) { Leaving::No } else { self.leaving }
-    }
-
-    /// Whether this node has the greatest claim that it knows for a topic.
-    pub(super) fn is_home(&self, topic: &TopicName) -> bool {
-        self.homes.get(topic).is_some_and(|home| matches!(home.phase, Phase::Leading(_)))
+        if self.leaving == Leaving::No || self.homes.has_home(topic) {
+            Leaving::No
+        } else {
+            self.leaving
+        }
     }
 
     /// A report on each topic whose home this node knows or waits for.
@@ -246,26 +197,7 @@ impl Replicator {
         if self.has_stepped_down() {
             return Vec::new(); // other nodes are the homes now
         }
-        let reports = self.homes.iter().map(|(topic, home)| HomeReport {
-            topic: topic.clone(),
-            role: home.role(),
-            waits_since: home.waits_since,
-            awaited: match &home.phase {
-                Phase::Asking(wait) => wait.iter().flat_map(Wait::nodes).collect(),
-                Phase::Leading(leader) => leader.awaited().collect(),
-                Phase::Following(_) if home.role() == HomeRole::Unknown => {
-                    home.claim.iter().map(|claim| claim.primary).collect()
-                }
-                Phase::Following(_) => Vec::new(),
-            },
-            missing: home.missing.keys().copied().filter(|_| home.role().is_home()).collect(),
-        });
-        reports.collect()
-    }
-
-    /// How long a node that is out of reach, or makes no progress, is waited for.
-    fn home_timeout(&self) -> Duration {
-        self.config.takeover_after.max(HOME_TIMEOUT_MIN)
+        self.homes.iter().map(|(topic, home)| home.report(topic)).collect()
     }
 
     /// Takes the steps that are due for the topics that events have marked.
@@ -273,45 +205,54 @@ impl Replicator {
         for topic in self.homes.take_marked() {
             let Some(mut review) = self.review_home(now, &topic) else { continue };
             // A node that has just made a claim takes its first steps in the new role at once.
-            if self.homes.take_mark(&topic) {
+            let is_marked_again = self.homes.take_mark(&topic);
+            if is_marked_again {
                 review = self.review_home(now, &topic).unwrap_or(review);
             }
-            self.announce(now, &topic, review);
+
+            let unheard_since = self.unheard_since(now, &topic);
+            let change = self.homes.conclude_review(now, &topic, review, unheard_since);
+            if let Some(change) = change {
+                self.outputs.push_back(Output::HomeChanged { topic, change });
+            }
         }
     }
 
     fn review_home(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
-        Some(match self.homes.get(topic)?.phase {
-            Phase::Asking(_) => self.review_asking(now, topic)?,
-            Phase::Following(_) => self.review_following(now, topic)?,
-            Phase::Leading(_) => self.review_leading(now, topic)?,
-        })
+        match self.homes.get(topic)?.phase() {
+            Phase::Asking(_) => self.review_asking(now, topic),
+            Phase::Following(_) => self.review_following(now, topic),
+            Phase::Leading(_) => self.review_leading(now, topic),
+        }
     }
 
     /// Asks all nodes before a claim, so that a node which starts or joins moves no home.
     fn review_asking(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
-        let claim = self.homes.get(topic)?.claim;
-        if self.members.is_none() || self.has_stepped_down() {
-            return Some(Review::waiting(HomeRole::Unknown));
+        let waiting = Review::waiting(HomeRole::Unknown);
+        if !self.liveness.has_list() || self.has_stepped_down() {
+            return Some(waiting);
         }
-        if matches!(self.homes.get(topic)?.phase, Phase::Asking(None)) {
-            let wait = Wait::new(now, self.nodes_to_await(now, topic), 0);
-            self.homes.get_mut(topic)?.phase = Phase::Asking(Some(wait));
+
+        if matches!(self.homes.get(topic)?.phase(), Phase::Asking(None)) {
+            let nodes = self.nodes_to_await(now, topic);
+            self.homes.get_mut(topic)?.begin_asking(now, nodes);
             self.tell_all(now, topic, HomeStep::Asks);
         }
         self.end_hopeless_waits(now, topic);
-        let Phase::Asking(Some(wait)) = &self.homes.get(topic)?.phase else { return None };
-        let (is_over, asked_at) = (wait.is_over(), wait.since());
-        if !is_over {
-            return Some(Review::waiting(HomeRole::Unknown));
+        let wait = self.homes.wait_mut(topic)?;
+        if !wait.is_over() {
+            return Some(waiting);
         }
+
+        let asked_at = wait.since();
+        let claim = self.homes.claim(topic);
         match claim.filter(|claim| claim.primary != self.me) {
             Some(claim) => {
                 self.adopt(now, topic, claim);
                 // That home has not replied, so its time to return has already begun.
-                self.follower_mut(topic)?.begin_wait(asked_at);
+                self.homes.follower_mut(topic)?.begin_wait(asked_at);
                 if !self.is_alive(claim.primary, claim.epoch) && !self.is_connected(claim.primary) {
-                    self.homes.absence(claim.primary, asked_at);
+                    self.homes.note_absent(claim.primary, asked_at);
                 }
             }
             // The messages of the last process are here.
@@ -321,14 +262,13 @@ impl Replicator {
                 self.claim_for(now, topic, first);
             }
         }
-        Some(Review::waiting(HomeRole::Unknown))
+        Some(waiting)
     }
 
     /// Makes a claim above the last one, for this node or one in reach, and tells all nodes.
     fn claim_for(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
         let epoch = if node == self.me { self.epoch } else { self.streams[&node].epoch };
-        let last = self.homes.get(topic).and_then(|home| home.claim);
-        let number = last.map_or(1, |last| last.number.saturating_add(1));
+        let number = self.homes.claim(topic).map_or(1, |last| last.number.saturating_add(1));
         self.adopt(now, topic, Term { number, primary: node, epoch });
         if node != self.me {
             self.tell_all(now, topic, HomeStep::Tells);
@@ -338,76 +278,9 @@ impl Replicator {
     /// Takes `claim` as the greatest one.
     fn adopt(&mut self, now: Moment, topic: &TopicName, claim: Term) {
         self.clear_targets(topic);
-        self.homes.note_change(topic);
-        let Some(home) = self.homes.get_mut(topic) else { return };
-        let last = home.claim.replace(claim).map(|last| last.primary);
-        home.earlier_homes.extend(last.filter(|node| *node != self.me));
-        home.earlier_homes.remove(&claim.primary);
-        if claim.primary != self.me {
-            home.phase = Phase::Following(Follower::new(now));
-            // The claim may be newer than what this node knows of the other one's absence.
-            self.homes.end_absence(claim.primary);
-        } else if claim.epoch == self.epoch {
+        self.homes.adopt(now, topic, self.me, claim);
+        if (claim.primary, claim.epoch) == (self.me, self.epoch) {
             self.begin_leading(now, topic);
-        } else if !matches!(home.phase, Phase::Asking(_)) {
-            // An earlier process of this node was the home.
-            home.phase = Phase::Asking(None);
-        }
-    }
-
-    /// Tells the caller of a new role or pending action.
-    fn announce(&mut self, now: Moment, topic: &TopicName, review: Review) {
-        let Review { role, action, is_settled, is_overdue } = review;
-        self.homes.set_settled(topic, is_settled);
-        let stalls = self.homes.stalls();
-        let unheard_since = self.unheard_since(now, topic);
-        let Some(home) = self.homes.get_mut(topic) else { return };
-        let is_waiting = role.awaits_answers(action) || role == HomeRole::StoresOnly && is_overdue;
-        home.waits_since = is_waiting.then(|| home.waits_since.unwrap_or(now));
-        // The chapters of a node are delivered only some time after its answer.
-        let is_gathering = role.is_home() && role != HomeRole::Serves;
-        let before = home.announced.filter(|_| is_gathering).and_then(|it| it.missing_since);
-        let missing_since =
-            home.missing.values().map(Missing::since).max().max(unheard_since).max(before);
-        let is_same = |it: HomeChange| {
-            (it.role, it.action, it.stalls, it.missing_since)
-                == (role, action, stalls, missing_since)
-        };
-        if home.announced.is_some_and(is_same) {
-            return;
-        }
-        let highest_id = home.highest_id;
-        let change =
-            HomeChange { action, missing_since, highest_id, ..self.homes.next_change(role) };
-        if let Some(home) = self.homes.get_mut(topic) {
-            home.announced = Some(change);
-            home.progress = None;
-        }
-        self.outputs.push_back(Output::HomeChanged { topic: topic.clone(), change });
-    }
-
-    /// Takes the caller's report, unless it is about an earlier role.
-    pub(super) fn note_progress(&mut self, topic: &TopicName, progress: HomeProgress) {
-        let is_current = |home: &&mut Home| {
-            home.announced.is_some_and(|change| change.number == progress.change)
-        };
-        if let Some(home) = self.homes.get_mut(topic).filter(is_current) {
-            home.progress = Some(progress);
-            self.homes.mark(topic);
-        }
-    }
-
-    /// This process has stood still, so another node may be the home by now.
-    pub(super) fn stalled(&mut self, now: Moment, stalls: u64) {
-        self.homes.note_stall(now, stalls);
-        for topic in self.homes.topics() {
-            match self.homes.get_mut(&topic).map(|home| &mut home.phase) {
-                Some(Phase::Leading(_)) if mutant!(ServesOnAfterStall) => {}
-                Some(Phase::Leading(_)) => self.lead_after_stall(now, &topic),
-                Some(Phase::Following(follower)) => follower.restart_wait(),
-                Some(Phase::Asking(wait)) => *wait = None,
-                None => {}
-            }
         }
     }
 
@@ -415,41 +288,34 @@ impl Replicator {
     pub(super) fn topic_deleted(&mut self, now: Moment, topic: &TopicName) {
         self.forget_ids_everywhere(topic);
         if let Some(home) = self.homes.get_mut(topic) {
-            home.has_topic = false;
-            home.used_at = now;
+            home.note_deleted(now);
         }
     }
 
     /// Now and then, returns the topics of which this node has had nothing for a while. It also
     /// forgets the nodes that have been missing for `-forget-after`.
     pub fn sweep_homes(&mut self, now: Moment) -> Vec<TopicName> {
-        if !self.homes.is_sweep_due(now, UNUSED_MAX) {
+        if !self.homes.is_sweep_due(now) {
             return Vec::new();
         }
-        let forget_after = self.config.forget_after;
-        self.homes.forget_absent_nodes(now, forget_after);
+
         // A home passes its missing nodes on, and each new process would count from its start.
         let known = self.nodes.iter().map(|(node, _)| node);
         let forgotten = Vec::from_iter(known.filter(|node| self.is_forgotten(now, *node)));
+        self.homes.sweep(now, self.config.forget_after, &forgotten);
+
         let mut topics = self.homes.topics();
-        for topic in &topics {
-            if let Some(home) = self.homes.get_mut(topic) {
-                home.missing.retain(|node, missing| {
-                    now.since(missing.since()) < forget_after && !forgotten.contains(node)
-                });
-            }
-        }
         topics.retain(|topic| self.is_home_unused(now, topic));
         topics
     }
 
     fn is_home_unused(&self, now: Moment, topic: &TopicName) -> bool {
         self.homes.get(topic).is_some_and(|home| {
-            !self.has_anything_of(topic, home) && now.since(home.used_at) >= UNUSED_MAX
+            !self.has_anything_of(topic, home) && home.unused_for(now) >= UNUSED_MAX
         })
     }
 
-    /// Forgets the home of such a topic, because the cluster has its name no more.
+    /// Forgets the home of an unused topic, because the cluster has its name no more.
     pub fn forget_home(&mut self, now: Moment, topic: &TopicName) {
         if self.is_home_unused(now, topic) {
             self.homes.remove(topic);
@@ -474,7 +340,7 @@ impl Replicator {
     /// Whether the messages of a topic have replicas, so that a node which is down has nothing that
     /// others lack.
     fn is_replicated(&self, topic: &TopicName) -> bool {
-        self.homes.get(topic).is_some_and(|home| home.is_replicated)
+        self.homes.get(topic).is_some_and(|home| home.is_replicated())
             || self.chapters_of(topic).any(|(it, replica)| self.factor_of(it, replica) > 1)
     }
 
@@ -483,7 +349,8 @@ impl Replicator {
         let node = target.node();
         let is_in_reach = self.streams.contains_key(&node);
         self.reserve(now, chapter, node, As::Primary);
-        if self.replicas[chapter].set_target(target, is_in_reach) {
+        let is_new = self.replicas[chapter].set_target(target, is_in_reach);
+        if is_new {
             // The state names the node before it gets records.
             let updates = ChapterState { replica_nodes: [node].into(), ..ChapterState::default() };
             self.apply_updates(now, chapter, &updates, None);

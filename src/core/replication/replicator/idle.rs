@@ -144,7 +144,7 @@ impl Replicator {
     }
 
     fn is_idle(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> bool {
-        if !replica.is_settled(now) || self.members.is_none() || self.leaving != Leaving::No {
+        if !replica.is_settled(now) || !self.liveness.has_list() || self.leaving != Leaving::No {
             return false;
         }
         // Otherwise only the sweep would end that wait, up to a minute later.
@@ -159,7 +159,7 @@ impl Replicator {
                     && !replica.is_vacant()
                     && self.streams.contains_key(&term.primary)
                     // A primary that gossip has lost must be asked often, to notice its silence.
-                    && self.members.as_ref().is_some_and(|all| all.contains_key(&term.primary))
+                    && self.liveness.is_member(term.primary)
                     && self.is_alive(term.primary, term.epoch);
                 is_served && !replica.is_open()
             }

@@ -44,7 +44,7 @@ impl Replicator {
 
     /// Whether any other node may stay, so that waiting for it makes sense.
     pub fn may_hand_over(&self, now: Moment) -> bool {
-        self.members.is_none() || self.staying_nodes(now).next().is_some()
+        !self.liveness.has_list() || self.staying_nodes(now).next().is_some()
     }
 
     /// Unfinished messages for which this node is needed although no topic here delivers them, by
@@ -106,7 +106,7 @@ impl Replicator {
     /// Number of other nodes that must have a chapter before a draining primary hands it over. It
     /// does not wait for absent nodes with that, because it keeps its replica.
     pub(super) fn replicas_for_handover(&self, chapter: &Chapter, replica: &Replica) -> usize {
-        let running = self.members.iter().flatten().filter(|(_, it)| it.accepts_replicas).count();
+        let running = self.liveness.members().filter(|it| it.accepts_replicas).count();
         self.factor_of(chapter, replica).min(running).max(1)
     }
 
@@ -124,8 +124,7 @@ impl Replicator {
     }
 
     pub(super) fn stays_in_reach(&self, node: NodeId) -> bool {
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
-        member.is_some_and(|member| member.accepts_replicas)
+        self.liveness.member(node).is_some_and(|member| member.accepts_replicas)
             && self.streams.contains_key(&node)
             && !self.nodes.get(node).is_some_and(|entry| entry.drains())
     }

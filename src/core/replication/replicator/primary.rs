@@ -149,7 +149,7 @@ impl Replicator {
         self.sort_by_preference(chapter, &mut all, &followed);
         // A replica that was lost a short time ago may return, so it is not replaced yet.
         // A drain cannot wait for that, and the state also names nodes that have dropped theirs.
-        let has_drain = replica_nodes.iter().any(|node| self.is_draining_member(*node));
+        let has_drain = replica_nodes.iter().any(|node| self.liveness.is_draining(*node));
         let is_expected = |node: &&NodeId| !has_drain && self.time_to_return(now, **node).is_some();
         let expected = replica_nodes.iter().filter(is_expected).count();
         let there = all.iter().filter(|node| replica_nodes.contains(node)).count();
@@ -185,7 +185,7 @@ impl Replicator {
 
     /// Reserves space at the in-sync replicas, of which one may be about to become the primary.
     fn reserve_at_replicas(&mut self, now: Moment, chapter: &Chapter, in_sync: &[NodeId]) {
-        let drains = self.leaving == Leaving::Drains && !self.has_home(&chapter.topic);
+        let drains = self.leaving == Leaving::Drains && !self.homes.has_home(&chapter.topic);
         for (index, &node) in in_sync.iter().enumerate() {
             let is_next = drains && index == 0 && self.fits(chapter, node, As::Primary)
                 || node == chapter.writer
@@ -209,7 +209,7 @@ impl Replicator {
                 replica.bytes_behind(node),
                 breaks_colocation,
                 !replica.state().replica_nodes.contains(&node),
-                self.is_same_zone(node),
+                self.liveness.is_same_zone(node),
                 // Consumers that know only the writer get their messages back through its replica.
                 node != chapter.writer,
                 place,
@@ -229,7 +229,7 @@ impl Replicator {
         let is_silent = |node: &NodeId| self.is_silent(*node, &chapter.topic);
         let spare = available.iter().filter(|node| !chosen.contains(node) && !is_silent(node));
         let mut spare = Vec::from_iter(spare.copied());
-        spare.sort_by_key(|&node| (replica.bytes_behind(node), self.is_same_zone(node)));
+        spare.sort_by_key(|&node| (replica.bytes_behind(node), self.liveness.is_same_zone(node)));
         spare.truncate(chosen.iter().filter(|node| is_silent(node)).count());
         spare
     }
@@ -243,16 +243,10 @@ impl Replicator {
         })
     }
 
-    pub(super) fn is_draining_member(&self, node: NodeId) -> bool {
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
-        member.is_some_and(|member| !member.accepts_replicas)
-    }
-
     /// Whether a node stops without a drain, or gossip has yet to report that it is back.
     fn may_be_restarting(&self, node: NodeId) -> bool {
-        let is_member = self.members.as_ref().is_some_and(|members| members.contains_key(&node));
         let is_leaving = self.streams.get(&node).is_some_and(|stream| stream.is_leaving);
-        !is_member || is_leaving && !self.is_draining_member(node)
+        !self.liveness.is_member(node) || is_leaving && !self.liveness.is_draining(node)
     }
 
     /// Whether there are enough replicas, and all of them are complete.
@@ -270,7 +264,8 @@ impl Replicator {
         let replica = &self.replicas[chapter];
         let may_drop = replica.is_primary() && !replica.is_open() && !replica.is_finished();
         // Only the home knows which replicas of its chapters it still needs.
-        let may_drop = may_drop && (!self.has_home(&chapter.topic) || self.is_home(&chapter.topic));
+        let may_drop = may_drop
+            && (!self.homes.has_home(&chapter.topic) || self.homes.is_home(&chapter.topic));
         if !may_drop || self.leaving != Leaving::No {
             return;
         }
@@ -280,7 +275,7 @@ impl Replicator {
             surplus.retain(|node| replica.is_only_retained() && self.has_low_disk(*node));
         }
         // Consumers that know only the writer get their messages back through its replica.
-        if !self.has_home(&chapter.topic) && self.may_be_restarting(chapter.writer) {
+        if !self.homes.has_home(&chapter.topic) && self.may_be_restarting(chapter.writer) {
             surplus.retain(|node| *node != chapter.writer);
         }
         // One of them may have the last good bytes of a record.

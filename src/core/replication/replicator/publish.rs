@@ -89,7 +89,7 @@ impl Replicator {
             (
                 self.is_silent(node, topic),
                 !followed.contains(&node),
-                self.is_same_zone(node),
+                self.liveness.is_same_zone(node),
                 is_low,
                 rank,
             )
@@ -103,9 +103,9 @@ impl Replicator {
             factor: target.factor,
             is_deleted: false,
         };
-        self.note_id_replicas(topic, &in_sync);
+        self.homes.note_id_replicas(topic, &in_sync);
         let promise = Promise::new(target.min.into(), self.replicas_possible());
-        let replica = Replica::begun(now, state, in_sync, promise, self.has_home(topic));
+        let replica = Replica::begun(now, state, in_sync, promise, self.homes.has_home(topic));
         self.replicas.insert(chapter.clone(), replica);
         self.open.insert(chapter.clone());
         self.active.insert(&chapter);
@@ -162,8 +162,7 @@ impl Replicator {
 
     /// Nodes that can take replicas now.
     pub fn available_nodes(&self, now: Moment) -> Vec<NodeId> {
-        let members = self.members.iter().flatten();
-        let taking = members.filter(|(_, member)| member.accepts_replicas).map(|(&node, _)| node);
+        let taking = self.liveness.members().filter(|it| it.accepts_replicas).map(|it| it.node);
         // A stream tells of a drain or a stop sooner than gossip does.
         let stays = |node: &NodeId| self.streams.get(node).is_some_and(|it| !it.is_leaving);
         taking.filter(|node| !self.is_lost(now, *node) && stays(node)).collect()
@@ -174,15 +173,10 @@ impl Replicator {
         self.streams.get(&node).is_none_or(|stream| stream.is_full(now))
     }
 
-    pub(super) fn is_same_zone(&self, node: NodeId) -> bool {
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
-        member.is_some_and(|member| member.is_same_zone)
-    }
-
     /// Whether `node` is in another zone, and seems to work.
     pub(super) fn is_healthy_elsewhere(&self, node: NodeId) -> bool {
-        let member = self.members.as_ref().and_then(|members| members.get(&node));
-        member.is_some_and(|it| !it.is_same_zone && !it.is_suspect)
+        self.liveness.is_healthy(node)
+            && !self.liveness.is_same_zone(node)
             && !self.streams.get(&node).is_some_and(Stream::is_partly_silent)
     }
 
@@ -190,7 +184,7 @@ impl Replicator {
     /// could have a replica.
     pub(super) fn lack_other_zone(&self, now: Moment, nodes: &[NodeId]) -> bool {
         !nodes.is_empty()
-            && nodes.iter().all(|node| self.is_same_zone(*node))
+            && nodes.iter().all(|node| self.liveness.is_same_zone(*node))
             && self.available_nodes(now).iter().any(|node| self.is_healthy_elsewhere(*node))
     }
 
@@ -203,7 +197,8 @@ impl Replicator {
         nodes: &[NodeId],
     ) -> bool {
         self.lack_other_zone(now, nodes)
-            && (!self.ordered_topics.contains(&chapter.topic) || self.has_home(&chapter.topic))
+            && (!self.ordered_topics.contains(&chapter.topic)
+                || self.homes.has_home(&chapter.topic))
     }
 
     pub(super) fn appended(&mut self, now: Moment, chapter: &Chapter, end: Position) {

@@ -10,6 +10,7 @@ use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::{Fingerprint, Position, RECORD_HEADER_BYTES, Span};
 
 use super::Replicator;
+use super::home::{DedupIds, decode_retries};
 use super::replica::{Admission, Replica, Role};
 use super::replicate::SPAN_BYTES_MAX;
 use super::stream::{Run, Stream};
@@ -267,10 +268,12 @@ impl Replicator {
             }
             Payload::Home(status) => self.receive_home_status(now, from, &topic, status)?,
             Payload::DedupIds { oldest, youngest, bytes } => {
-                self.receive_ids(topic, oldest, youngest, bytes)?
+                let ids = DedupIds::decode(oldest, youngest, bytes)?;
+                self.outputs.push_back(Output::AddIds { topic, ids });
             }
             Payload::Retries { channels, records } => {
-                self.receive_retries(topic, &channels, &records)?
+                let retries = decode_retries(&channels, &records)?;
+                self.outputs.push_back(Output::AddRetries { topic, retries });
             }
             Payload::HasHistory(has_any) => self.receive_has_history(from, topic, has_any),
             Payload::ForgetIds => self.outputs.push_back(Output::ForgetIds(topic)),
@@ -358,7 +361,7 @@ impl Replicator {
             self.replicas.insert(chapter.clone(), replica);
             self.save_first(&chapter);
         }
-        let has_home = self.has_home(&chapter.topic);
+        let has_home = self.homes.has_home(&chapter.topic);
         let from = sender.from;
         // A new term may have led to its removal.
         let Some(replica) = self.replicas.get_mut(&chapter) else { return };
@@ -374,7 +377,7 @@ impl Replicator {
         };
         if !self.homes.is_empty() {
             let needed = replica.state().count_needed(span.first.seq, span.end.seq);
-            self.count_late(&chapter.topic, from, needed);
+            self.metrics.late_messages += self.homes.count_late(&chapter.topic, from, needed);
         }
         if is_gap && !mutant!(SkipsRecordsBeforeCheckpoint) {
             // After a crash the state file must show the skipped records as finished.
@@ -484,7 +487,7 @@ impl Replicator {
         self.apply_updates(now, chapter, &updates, Some(from));
         let replica = &self.replicas[chapter];
         let term = replica.term();
-        if term > before && replica.is_primary() && self.is_home(&chapter.topic) {
+        if term > before && replica.is_primary() && self.homes.is_home(&chapter.topic) {
             // All chapters belong to the home. A pause in their delivery would break the order.
             return self.renew_term(now, chapter);
         }
@@ -515,7 +518,7 @@ impl Replicator {
     fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Position) -> bool {
         let replica = &self.replicas[chapter];
         replica.is_replaced_by(updates, end)
-            && (!replica.wants_failback() || self.has_home(&chapter.topic))
+            && (!replica.wants_failback() || self.homes.has_home(&chapter.topic))
             && self.is_all_confirmed(replica)
     }
 

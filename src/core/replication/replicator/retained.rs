@@ -30,7 +30,7 @@ impl Replicator {
     pub(super) fn returns_to_writer(&self, chapter: &Chapter, replica: &Replica) -> bool {
         self.leaving == Leaving::No
             && replica.is_only_retained()
-            && !self.has_home(&chapter.topic)
+            && !self.homes.has_home(&chapter.topic)
             && self.is_connected(chapter.writer)
             && self.fits(chapter, chapter.writer, As::Primary)
     }
@@ -41,7 +41,7 @@ impl Replicator {
             && self.leaving == Leaving::No
             && replica.is_only_retained()
             && self.has_other_primary(replica)
-            && !self.has_home(&chapter.topic)
+            && !self.homes.has_home(&chapter.topic)
     }
 
     /// Whether this node has all of such a chapter, and would not delete it as its primary.
@@ -68,7 +68,7 @@ impl Replicator {
     pub fn chapters_for_replay(&self, now: Moment, topic: &TopicName) -> Vec<Chapter> {
         let covered = self.chapters_of(topic).filter(|(chapter, replica)| {
             let is_coming = replica.state().is_retained()
-                && !self.has_home(topic)
+                && !self.homes.has_home(topic)
                 && (self.is_expected(chapter)
                     || self.may_lose_primary(now, replica)
                     || self.wants_retained_back(chapter, replica));
@@ -80,10 +80,10 @@ impl Replicator {
     /// Whether a replica may soon fail over, because its primary is suspect or has just hung up.
     fn may_lose_primary(&self, now: Moment, replica: &Replica) -> bool {
         let primary = replica.term().primary;
-        let Some(members) = &self.members else { return false };
-        let is_up = members.get(&primary).is_some_and(|member| !member.is_suspect);
-        let has_hung_up = self.gone.get(&primary).is_some_and(|at| now.since(*at) < SUSPICION_WAIT);
-        replica.is_needed() && (!is_up || has_hung_up)
+        let is_up = self.liveness.is_healthy(primary);
+        let has_hung_up =
+            self.liveness.gone_for(now, primary).is_some_and(|it| it < SUSPICION_WAIT);
+        self.liveness.has_list() && replica.is_needed() && (!is_up || has_hung_up)
     }
 
     /// Whether another primary may have begun a replay of a chapter since this process started.
@@ -146,7 +146,7 @@ impl Replicator {
     /// of the nodes that stay have them. It waits for no node that is short of space.
     pub fn retained_to_hand_over(&self, now: Moment) -> u64 {
         let left = |(chapter, replica): (&Chapter, &Replica)| {
-            let moves = replica.is_primary() && !self.has_home(&chapter.topic);
+            let moves = replica.is_primary() && !self.homes.has_home(&chapter.topic);
             if !replica.is_needed() || !replica.state().is_retained() {
                 return 0;
             }

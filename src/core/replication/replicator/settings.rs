@@ -91,12 +91,8 @@ impl Replicator {
         });
         for chapter in Vec::from_iter(lower.map(|(chapter, _)| chapter.clone())) {
             self.active.insert(&chapter);
-            self.apply_updates(
-                now,
-                &chapter,
-                &ChapterState { factor, ..ChapterState::default() },
-                None,
-            );
+            let updates = ChapterState { factor, ..ChapterState::default() };
+            self.apply_updates(now, &chapter, &updates, None);
         }
     }
 

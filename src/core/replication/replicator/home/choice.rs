@@ -10,7 +10,7 @@ use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
-use super::{MOVE_REST_BYTES_MAX, Phase};
+use super::MOVE_REST_BYTES_MAX;
 use crate::Replicator;
 use crate::capacity::Space;
 use crate::frame::{Fitness, Payload};
@@ -37,11 +37,6 @@ impl Replicator {
         }
     }
 
-    /// Whether any topic has a home, or could have one.
-    pub fn may_have_homes(&self) -> bool {
-        self.homes.has_policy()
-    }
-
     /// Whether other nodes cannot connect to this one.
     pub fn takes_no_connections(&self) -> bool {
         let complaints =
@@ -57,12 +52,13 @@ impl Replicator {
 
     /// Sends this node's fitness to the nodes for which it has changed.
     pub(in crate::replicator) fn announce_fitness(&mut self) {
-        if !self.may_have_homes() {
+        if !self.homes.has_policy() {
             return;
         }
         let can_serve = self.can_serve();
         self.homes.note_fitness(can_serve);
-        let homes = self.home_count();
+        let homes = u32::try_from(self.homes.led_topics().count()).unwrap_or(u32::MAX);
+
         for node in self.nodes_in_reach() {
             let stream = self.streams.get_mut(&node).expect("it is in reach");
             let fitness =
@@ -83,11 +79,6 @@ impl Replicator {
         self.homes.mark_unsettled();
     }
 
-    fn home_count(&self) -> u32 {
-        let led = self.homes.iter().filter(|(_, home)| matches!(home.phase, Phase::Leading(_)));
-        u32::try_from(led.count()).unwrap_or(u32::MAX)
-    }
-
     /// The other nodes that could serve as a home.
     pub(super) fn possible_homes(&self, now: Moment) -> Vec<NodeId> {
         let mut nodes = self.available_nodes(now);
@@ -96,7 +87,7 @@ impl Replicator {
             let can_serve = stream.fitness.can_serve && stream.takes_connections;
             self.is_connected(*node)
                 && !stream.is_partly_silent()
-                && !self.crashes.is_in_loop(now, *node)
+                && !self.liveness.crashes().is_in_loop(now, *node)
                 && (can_serve || mutant!(ChoosesAnyHome))
         });
         nodes

@@ -29,7 +29,7 @@ impl Replicator {
     /// Whether this node drains while a chapter is held back from its home. Other nodes must then
     /// keep the chapter for the home.
     pub(in crate::replicator) fn is_held_back_in_drain(&self, chapter: &Chapter) -> bool {
-        let claim = self.homes.get(&chapter.topic).and_then(|home| home.claim);
+        let claim = self.homes.claim(&chapter.topic);
         self.leaving == Leaving::Drains
             && claim
                 .is_some_and(|it| it.primary != self.me && self.is_held_back(chapter, it.primary))
@@ -40,7 +40,7 @@ impl Replicator {
         &self,
         topic: &TopicName,
     ) -> Option<NodeId> {
-        let claim = self.homes.get(topic)?.claim.filter(|claim| claim.primary != self.me)?;
+        let claim = self.homes.claim(topic).filter(|claim| claim.primary != self.me)?;
         let has_any = self.unexported_history.contains(topic)
             || self.has_retained_for_home(topic, claim)
             || self

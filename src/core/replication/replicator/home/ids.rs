@@ -13,7 +13,7 @@ use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::Retries;
 
 use super::about;
-use super::follow::IdsSent;
+use super::topic::Home;
 use crate::Replicator;
 use crate::chapter::Chapter;
 use crate::events::Output;
@@ -30,6 +30,21 @@ pub struct DedupIds {
     pub youngest: Duration,
     /// The ids.
     pub ids: Vec<u128>,
+}
+
+impl DedupIds {
+    /// Reads the fields of a [`Payload::DedupIds`].
+    pub(crate) fn decode(oldest: u64, youngest: u64, bytes: &[u8]) -> Result<Self, FrameError> {
+        let (ids, rest) = bytes.as_chunks::<ID_BYTES>();
+        if !rest.is_empty() || youngest > oldest {
+            return Err(FrameError::OutOfSequence);
+        }
+        Ok(Self {
+            oldest: Duration::from_nanos(oldest),
+            youngest: Duration::from_nanos(youngest),
+            ids: ids.iter().map(|id| u128::from_le_bytes(*id)).collect(),
+        })
+    }
 }
 
 /// Which nodes have the ids of a home.
@@ -66,6 +81,14 @@ impl IdReplicas {
         &mut self.retries_end
     }
 
+    /// Notes that these nodes get the records of a new chapter, and so their ids.
+    pub(super) fn note_chapter(&mut self, nodes: &[NodeId]) {
+        self.add(nodes.iter().copied());
+        if nodes.is_empty() {
+            self.repair = Repair::Needed;
+        }
+    }
+
     fn add(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         for node in nodes {
             if self.nodes.insert(node) {
@@ -82,25 +105,12 @@ impl IdReplicas {
 }
 
 impl Replicator {
-    /// Notes that these nodes get the records of a new chapter, and so their ids.
-    pub(in crate::replicator) fn note_id_replicas(&mut self, topic: &TopicName, nodes: &[NodeId]) {
-        if let Some(leader) = self.leader_mut(topic) {
-            let replicas = leader.id_replicas();
-            replicas.add(nodes.iter().copied());
-            if nodes.is_empty() {
-                replicas.repair = Repair::Needed;
-            }
-            self.homes.mark(topic);
-        }
-    }
-
     /// Has the caller read the ids for this node's answer.
     pub(super) fn read_ids_for_home(&mut self, topic: &TopicName) {
-        let home = self.homes.get(topic).and_then(|home| home.claim).map(|claim| claim.primary);
-        let is_in_reach = home.is_some_and(|home| self.is_connected(home));
-        let Some(follower) = self.follower_mut(topic).filter(|_| is_in_reach) else { return };
-        if *follower.ids() == IdsSent::No {
-            *follower.ids() = IdsSent::Reading;
+        let is_in_reach = self.homes.claim(topic).is_some_and(|it| self.is_connected(it.primary));
+        let Some(follower) = self.homes.follower_mut(topic) else { return };
+        if is_in_reach && follower.needs_ids() {
+            follower.begin_reading_ids();
             self.outputs.push_back(Output::ReadIds(topic.clone()));
         }
     }
@@ -118,18 +128,19 @@ impl Replicator {
         min_replicas: usize,
     ) {
         self.homes.mark(topic);
-        if let Some(leader) = self.leader_mut(topic) {
+        if let Some(leader) = self.homes.leader_mut(topic) {
             let repair = &mut leader.id_replicas().repair;
             if matches!(repair, Repair::Reading) {
                 *repair = Repair::Waiting { ids, read_at: now, ends };
             }
-        } else if let Some(claim) = self.homes.get(topic).and_then(|home| home.claim) {
+        } else if let Some(claim) = self.homes.claim(topic) {
             // Records may have arrived from an earlier home while the ids were read.
             let is_safe =
                 self.bytes_for_home(topic, claim).is_none() || mutant!(SendsDedupIdsFirst);
-            let state = self.follower_mut(topic).map(|follower| follower.ids());
-            if let Some(state) = state.filter(|state| **state == IdsSent::Reading) {
-                *state = if is_safe { IdsSent::Sent } else { IdsSent::No };
+            if let Some(follower) = self.homes.follower_mut(topic)
+                && follower.is_reading_ids()
+            {
+                follower.end_reading_ids(is_safe);
                 if is_safe && !mutant!(KeepsDedupIds) {
                     self.send_ids(claim.primary, topic, &ids, Duration::ZERO);
                     self.hand_over_retries(claim.primary, topic, retries, min_replicas);
@@ -144,10 +155,10 @@ impl Replicator {
     pub(super) fn replicate_ids(&mut self, now: Moment, topic: &TopicName) -> bool {
         let mut nodes = self.available_nodes(now);
         nodes.retain(|node| self.is_connected(*node));
-        if nodes.is_empty() || !self.homes.get(topic).is_some_and(|home| home.is_replicated) {
+        if nodes.is_empty() || !self.homes.get(topic).is_some_and(Home::is_replicated) {
             return true;
         }
-        let Some(leader) = self.leader_mut(topic) else { return true };
+        let Some(leader) = self.homes.leader_mut(topic) else { return true };
         let replicas = leader.id_replicas();
         let repair = match std::mem::take(&mut replicas.repair) {
             Repair::Needed => {
@@ -163,7 +174,7 @@ impl Replicator {
             other => other,
         };
         let is_done = matches!(repair, Repair::Done);
-        if let Some(leader) = self.leader_mut(topic) {
+        if let Some(leader) = self.homes.leader_mut(topic) {
             leader.id_replicas().repair = repair;
         }
         is_done
@@ -186,7 +197,7 @@ impl Replicator {
         for &node in &nodes {
             self.send_ids(node, topic, ids, delay);
         }
-        if let Some(leader) = self.leader_mut(topic) {
+        if let Some(leader) = self.homes.leader_mut(topic) {
             leader.id_replicas().add(nodes);
         }
     }
@@ -205,31 +216,10 @@ impl Replicator {
         }
     }
 
-    /// Handles a frame with ids.
-    pub(in crate::replicator) fn receive_ids(
-        &mut self,
-        topic: TopicName,
-        oldest: u64,
-        youngest: u64,
-        bytes: &[u8],
-    ) -> Result<(), FrameError> {
-        let (ids, rest) = bytes.as_chunks::<ID_BYTES>();
-        if !rest.is_empty() || youngest > oldest {
-            return Err(FrameError::OutOfSequence);
-        }
-        let ids = DedupIds {
-            oldest: Duration::from_nanos(oldest),
-            youngest: Duration::from_nanos(youngest),
-            ids: ids.iter().map(|id| u128::from_le_bytes(*id)).collect(),
-        };
-        self.outputs.push_back(Output::AddIds { topic, ids });
-        Ok(())
-    }
-
     /// If this node is the home of a topic that was emptied or deleted, lets all nodes forget its
     /// ids. They would bring them back with their next answer.
     pub fn forget_ids_everywhere(&mut self, topic: &TopicName) {
-        let Some(leader) = self.leader_mut(topic) else { return };
+        let Some(leader) = self.homes.leader_mut(topic) else { return };
         leader.id_replicas().repair = Repair::Needed;
         for node in self.nodes_in_reach() {
             self.send(node, &about(topic), Payload::ForgetIds);

@@ -1,49 +1,16 @@
 //! Which nodes take part in homes, and since when they are out of reach.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
-use super::Phase;
-
+use super::topic::{Home, Phase};
 use crate::Replicator;
-use crate::events::{Leaving, Member};
+use crate::events::Leaving;
 use crate::frame::{FrameError, HomeStep, Payload, REPLICA_NODES_MAX};
 use crate::held_topics::HeldTopics;
-
-/// A node to which there is no stream.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Absence {
-    since: Moment,
-    /// Whether gossip has reported that it is gone. A node that gossip has never listed may run.
-    is_down: bool,
-    /// Whether it had said that it stops, and has nothing left that a home lacks.
-    has_left: bool,
-}
-
-impl Absence {
-    pub(super) const fn new(since: Moment) -> Self {
-        Self { since, is_down: false, has_left: false }
-    }
-
-    pub(super) fn duration(&self, now: Moment) -> Duration {
-        now.since(self.since)
-    }
-
-    pub(super) const fn is_down(&self) -> bool {
-        self.is_down
-    }
-
-    pub(super) const fn has_left(&self) -> bool {
-        self.has_left
-    }
-
-    pub(super) const fn restart(&mut self, now: Moment) {
-        self.since = now;
-    }
-}
 
 impl Replicator {
     /// The nodes to which this one is connected.
@@ -53,8 +20,7 @@ impl Replicator {
 
     /// The nodes that this one takes for alive, as other nodes are told.
     pub(super) fn living_nodes(&self) -> Vec<NodeId> {
-        let members = self.members.iter().flat_map(BTreeMap::keys).copied();
-        let mut all = BTreeSet::from_iter(members.chain(self.nodes_in_reach()));
+        let mut all = BTreeSet::from_iter(self.liveness.member_ids().chain(self.nodes_in_reach()));
         all.retain(|node| !self.has_left(*node));
         all.into_iter().take(REPLICA_NODES_MAX).collect()
     }
@@ -64,63 +30,59 @@ impl Replicator {
     pub(super) fn has_left(&self, node: NodeId) -> bool {
         match self.streams.get(&node) {
             Some(stream) => stream.has_left,
-            None => self.homes.absences().get(&node).is_some_and(Absence::has_left),
+            None => self.homes.absences().get(&node).is_some_and(|absence| absence.has_left),
         }
     }
 
     /// The nodes that may know a claim, or have messages. Soon after a start, the members of the
     /// last process are among them.
     pub(super) fn nodes_to_await(&mut self, now: Moment, topic: &TopicName) -> BTreeSet<NodeId> {
-        let has_followed = self.homes.get(topic).is_some_and(|home| home.has_followed);
-        let restored = self
-            .homes
-            .restored_members()
-            .iter()
-            .copied()
-            .filter(|node| !has_followed && self.expects(*node));
-        let mut all = BTreeSet::from_iter(self.living_nodes().into_iter().chain(restored));
+        let mut all = BTreeSet::from_iter(self.living_nodes());
+        if !self.homes.get(topic).is_some_and(Home::has_followed) {
+            all.extend(self.homes.restored_members().iter().filter(|node| self.expects(**node)));
+        }
         all.remove(&self.me);
+
         for &node in &all {
             if !self.is_connected(node) {
-                self.homes.absence(node, now);
+                self.homes.note_absent(node, now);
             }
         }
         all
     }
 
-    /// Compares the list of members with the last one, which is still in place.
-    pub(in crate::replicator) fn note_members(
-        &mut self,
-        now: Moment,
-        members: &BTreeMap<NodeId, Member>,
-    ) {
-        // Homes that begin with this process wait for its restored members within this time.
-        if self.members_since.is_some_and(|since| now.since(since) >= self.home_timeout() * 2) {
-            self.homes.forget_restored_members();
-        }
-        if self.members.as_ref() == Some(members) {
-            return;
-        }
-        let before = self.members.clone().unwrap_or_default();
-        for &node in before.keys().filter(|node| !members.contains_key(node)) {
-            if !self.streams.contains_key(&node) {
-                self.homes.absence(node, now).is_down = true;
+    /// Stops waiting for the nodes that have left, are down while the topic has replicas, or have
+    /// used up their time. Returns them.
+    pub(super) fn end_hopeless_waits(&mut self, now: Moment, topic: &TopicName) -> Vec<NodeId> {
+        let Some(wait) = self.homes.wait_mut(topic) else { return Vec::new() };
+        let awaited: Vec<(NodeId, Duration)> = wait.times_without_progress(now).collect();
+        let timeout = self.config.home_timeout();
+
+        let mut hopeless = Vec::new();
+        for (node, without_progress) in awaited {
+            let is_hopeless = if self.is_connected(node) {
+                without_progress >= timeout
+            } else {
+                let absence = self.homes.note_absent(node, now);
+                absence.has_left
+                    || now.since(absence.since) >= timeout
+                    || absence.is_down && self.is_replicated(topic)
+                    || !self.expects(node)
+                    || self.is_hanging(node)
+            };
+            if is_hopeless && let Some(wait) = self.homes.wait_mut(topic) {
+                wait.end(node);
+                hopeless.push(node);
             }
         }
-        for (&node, member) in members {
-            self.homes.forget_restored_member(node);
-            if before.get(&node).is_none_or(|known| known.epoch != member.epoch) {
-                self.homes.end_absence(node); // its stream is about to open
-            }
-        }
-        self.homes.note_change_of_members();
+        hopeless
     }
 
     /// The topics whose homes at `node` must wait for this node: those of which it has something,
     /// or knows another claim.
     pub(in crate::replicator) fn held_topics(&self, node: NodeId) -> HeldTopics {
         let held = self.homes.iter().filter(|(topic, home)| {
-            self.has_anything_of(topic, home) || home.claim.is_some_and(|it| it.primary != node)
+            self.has_anything_of(topic, home) || home.claim().is_some_and(|it| it.primary != node)
         });
         HeldTopics::of(held.map(|(topic, _)| topic))
     }
@@ -139,19 +101,21 @@ impl Replicator {
         }
         self.tell_of_left_nodes(node);
         self.announce_fitness();
+
         for topic in self.homes.topics() {
             self.homes.mark(&topic);
-            match self.homes.get_mut(&topic).map(|home| &mut home.phase) {
-                Some(Phase::Leading(_)) if held.may_have(&topic) => {
+            let Some(home) = self.homes.get_mut(&topic) else { continue };
+            match home.phase() {
+                Phase::Leading(_) if held.may_have(&topic) => {
                     self.await_returning(now, &topic, node)
                 }
-                Some(Phase::Leading(_)) => self.ask_without_waiting(now, &topic, node),
-                Some(Phase::Following(_)) => self.tell(now, &topic, node, HomeStep::Tells),
-                Some(Phase::Asking(Some(wait))) => {
+                Phase::Leading(_) => self.ask_without_waiting(now, &topic, node),
+                Phase::Following(_) => self.tell(now, &topic, node, HomeStep::Tells),
+                Phase::Asking(_) => {
+                    let Some(wait) = home.wait_mut() else { continue };
                     wait.insert(now, node, 0);
                     self.tell(now, &topic, node, HomeStep::Asks);
                 }
-                Some(Phase::Asking(None)) | None => {}
             }
         }
     }
@@ -176,45 +140,16 @@ impl Replicator {
             return Err(FrameError::TooLong);
         }
         for &node in nodes {
-            let is_seen = self.streams.contains_key(&node) || self.gone.contains_key(&node);
-            if !is_seen && self.homes.forget_restored_member(node) {
-                self.homes.absence(node, now).has_left = true;
-                self.homes.note_change_of_members();
+            if !self.streams.contains_key(&node) && !self.liveness.is_gone(node) {
+                self.homes.note_left(now, node);
             }
         }
         Ok(())
     }
 
-    /// The stream to a node has ended. `has_left`: see [`Payload::HasLeft`].
-    pub(in crate::replicator) fn node_lost(&mut self, now: Moment, node: NodeId, has_left: bool) {
-        let was_member = self.gone.contains_key(&node);
-        let is_down = was_member && self.members.as_ref().is_some_and(|it| !it.contains_key(&node));
-        *self.homes.absence(node, now) = Absence { since: now, is_down, has_left };
-        for topic in self.homes.topics() {
-            self.homes.mark(&topic);
-            let Some(home) = self.homes.get_mut(&topic) else { continue };
-            let is_home = home.claim.is_some_and(|claim| claim.primary == node);
-            match &mut home.phase {
-                Phase::Following(follower) if is_home => follower.lose_stream(),
-                Phase::Leading(leader) => leader.lose_node(node),
-                Phase::Following(_) | Phase::Asking(_) => {}
-            }
-        }
-    }
-
-    /// A node that is not expected any more is not missing either.
-    pub(in crate::replicator) fn end_warnings_about(&mut self, node: NodeId) {
-        for topic in self.homes.topics() {
-            if let Some(home) = self.homes.get_mut(&topic) {
-                home.missing.remove(&node);
-            }
-        }
-        self.homes.mark_all();
-    }
-
     /// Whether this node drains or is about to stop.
     pub(super) fn is_leaving(&self) -> bool {
-        self.leaving != Leaving::No || self.homes.is_stopping()
+        self.leaving != Leaving::No || self.homes.moves().is_stopping()
     }
 
     /// Tells all nodes whether this one leaves, so that no home moves to it.

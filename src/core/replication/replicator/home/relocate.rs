@@ -4,47 +4,26 @@
 //! delivering, and waits for its consumers. Only then does it make a claim for the other node. So
 //! publishers wait only for the small rest, and for some round trips.
 
-use std::time::Duration;
-
 use grapevine_gossip::NodeId;
-use grapevine_hooks::{mutant, sometimes};
+use grapevine_hooks::sometimes;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::follow::is_quiet;
-use super::{Home, Phase, Review, Target};
+use super::moves::Move;
+use super::topic::{Home, Phase};
+use super::{Review, Target};
 use crate::Replicator;
 use crate::events::{Leaving, Member};
 use crate::home_role::{HomeProgress, HomeRole, PendingAction};
-
-/// Longest time that a stop waits for homes whose moves make no progress. They stay then.
-pub const HOME_MOVE_MAX: Duration = Duration::from_secs(3);
-
-/// How long a home that stops waits for the jobs of its consumers. That is half of the time that a
-/// stop may take, so that the rest is left for the move.
-const STOP_JOBS_MAX: Duration = Duration::from_secs(10);
 
 /// A home moves when the next one lacks at most this many bytes of its chapters, and at most as
 /// many are not in chapters yet.
 pub const MOVE_REST_BYTES_MAX: u64 = 4 << 20;
 
-/// The planned move of a home.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Move {
-    to: NodeId,
-    /// Since when the home delivers nothing.
-    suspended_at: Option<Moment>,
-}
-
-impl Move {
-    pub(super) const fn to(self) -> NodeId {
-        self.to
-    }
-}
-
 impl Replicator {
     /// Begins to move this node's homes, because it is about to stop.
     pub fn leave_homes(&mut self, now: Moment) {
-        self.homes.begin_stop(now);
+        self.homes.moves_mut().begin_stop(now);
         self.announce_leaving();
         self.review_homes(now);
     }
@@ -57,8 +36,9 @@ impl Replicator {
         let may_move = self.nodes_in_reach().iter().any(stays);
         // A node that has just started has no streams yet, and may turn out to be the home.
         let is_expected = |it: &Member| it.accepts_replicas && !self.is_connected(it.node);
-        let expects_streams = self.members.as_ref().is_none_or(|all| all.values().any(is_expected));
-        let has_left = |topic: &TopicName, home: &Home| match (&home.phase, home.claim) {
+        let expects_streams = !self.liveness.has_list() || self.liveness.members().any(is_expected);
+
+        let has_left = |topic: &TopicName, home: &Home| match (home.phase(), home.claim()) {
             (Phase::Leading(_), _) => !self.has_anything_of(topic, home) || !may_move,
             (Phase::Following(follower), Some(claim)) if self.is_connected(claim.primary) => {
                 follower.is_confirmed() && self.has_handed_over(topic, home)
@@ -72,17 +52,16 @@ impl Replicator {
     /// A number that changes while this node makes progress in leaving its homes.
     pub fn progress_in_leaving_homes(&self) -> u64 {
         let left = |(topic, home): (&TopicName, &Home)| {
-            let unexported = home.progress.map_or(0, |progress| progress.unexported_bytes);
-            let to = match &home.phase {
+            let to = match home.phase() {
                 Phase::Leading(leader) => leader.next_home(),
                 Phase::Following(follower)
                     if follower.is_confirmed() && self.has_handed_over(topic, home) =>
                 {
                     return 0;
                 }
-                Phase::Following(_) | Phase::Asking(_) => home.claim.map(|claim| claim.primary),
+                Phase::Following(_) | Phase::Asking(_) => home.claim().map(|claim| claim.primary),
             };
-            1 + unexported + to.map_or(0, |node| self.bytes_lacking(topic, node, true))
+            1 + home.unexported_bytes() + to.map_or(0, |node| self.bytes_lacking(topic, node, true))
         };
         self.homes.iter().map(left).sum()
     }
@@ -96,7 +75,7 @@ impl Replicator {
 
     /// Whether another node is the home, and has all messages and ids of this one.
     fn has_handed_over(&self, topic: &TopicName, home: &Home) -> bool {
-        let (Phase::Following(follower), Some(claim)) = (&home.phase, home.claim) else {
+        let (Phase::Following(follower), Some(claim)) = (home.phase(), home.claim()) else {
             return false;
         };
         follower.has_only_chapters()
@@ -105,34 +84,7 @@ impl Replicator {
     }
 
     pub(super) fn has_anything_of(&self, topic: &TopicName, home: &Home) -> bool {
-        home.has_topic || self.chapters_of(topic).next().is_some()
-    }
-
-    /// How long the consumers of a node that ceases to be the home may keep their messages.
-    pub(super) fn consumer_wait(&self) -> Duration {
-        let wait = self.home_timeout() / 2;
-        if self.homes.is_stopping() { wait.min(HOME_MOVE_MAX / 2) } else { wait }
-    }
-
-    /// When a home that has delivered nothing since `suspended_at` takes messages back from its
-    /// consumers. A drain lets them finish, however long their jobs are, and a stop as long as it
-    /// may.
-    fn recall_at(&self, suspended_at: Moment) -> Option<Moment> {
-        let earliest = suspended_at + self.consumer_wait();
-        match self.homes.stopping_since() {
-            Some(since) => Some(earliest.max(since + STOP_JOBS_MAX)),
-            None if self.leaving == Leaving::Drains && !mutant!(DrainRecallsLongJobs) => None,
-            None => Some(earliest),
-        }
-    }
-
-    /// Whether a home that is about to move waits only for the answers of its consumers.
-    pub fn awaits_consumers_of_homes(&self) -> bool {
-        let awaits = |home: &Home| {
-            let is_moving = matches!(&home.phase, Phase::Leading(it) if it.next_home().is_some());
-            is_moving && home.progress_as(HomeRole::StoresOnly).is_some_and(|it| it.has_in_flight)
-        };
-        self.homes.iter().any(|(_, home)| awaits(home))
+        home.has_topic() || self.chapters_of(topic).next().is_some()
     }
 
     /// The bytes of a topic's chapters that a node lacks.
@@ -158,8 +110,7 @@ impl Replicator {
     fn destinations(&self, now: Moment, topic: &TopicName) -> Vec<NodeId> {
         let mut nodes = self.possible_homes(now);
         if !self.takes_backlog_along() {
-            let progress = self.homes.get(topic).and_then(|home| home.progress);
-            let unexported = progress.map_or(0, |progress| progress.unexported_bytes);
+            let unexported = self.homes.get(topic).map_or(0, Home::unexported_bytes);
             nodes.retain(|it| {
                 unexported + self.bytes_lacking(topic, *it, false) <= MOVE_REST_BYTES_MAX
             });
@@ -167,23 +118,29 @@ impl Replicator {
         nodes
     }
 
+    /// Takes the planned move of a home, if its destination is still possible, or plans a new one.
+    fn plan_move(&mut self, now: Moment, topic: &TopicName, should_move: bool) -> Option<Move> {
+        let nodes = if should_move { self.destinations(now, topic) } else { Vec::new() };
+        if let Some(known) = self.homes.leader_mut(topic)?.planned_move().take() {
+            if nodes.contains(&known.to) {
+                return Some(known);
+            }
+            self.clear_targets(topic);
+        }
+        Some(Move { to: self.next_home(topic, &nodes)?, suspended_at: None })
+    }
+
     /// Takes the next step of a move. `None`: the home stays.
     pub(super) fn review_move(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
         // Once the stop has begun, there is no time left to hand the rest over.
         let moves = (self.is_leaving() || !self.can_serve()) && self.leaving != Leaving::Stops;
-        let nodes = if moves { self.destinations(now, topic) } else { Vec::new() };
-        let known = self.leader_mut(topic)?.planned_move().take();
-        let kept = known.filter(|it| nodes.contains(&it.to));
-        if known.is_some() && kept.is_none() {
-            self.clear_targets(topic);
-        }
         let exports = self.takes_backlog_along();
         let serving = Review {
             action: PendingAction::Copy { exports, by: None },
             ..Review::waiting(HomeRole::Serves)
         };
-        let planned =
-            kept.or_else(|| Some(Move { to: self.next_home(topic, &nodes)?, suspended_at: None }));
+
+        let planned = self.plan_move(now, topic, moves);
         let Some(mut planned) = planned else {
             // A node that can take the home may come with time alone: its disk is free again. And
             // the reports tell when the backlog on a full disk has become small.
@@ -198,18 +155,22 @@ impl Replicator {
                 self.send_to_target(now, &chapter, Target::NextHome(planned.to));
             }
         }
+
+        let timeout = self.config.home_timeout();
         let home = self.homes.get(topic)?;
         let has_stopped = home.progress_as(HomeRole::StoresOnly).is_some_and(is_quiet);
         // A full disk exports in small steps, which need the next home to take each.
         let is_exported = |it: HomeProgress| {
             it.unexported_bytes <= MOVE_REST_BYTES_MAX || exports && !it.can_export
         };
-        let has_report = home.progress.is_some();
-        let is_close = home.progress.is_some_and(is_exported)
+        let has_report = home.progress().is_some();
+        let is_close = home.progress().is_some_and(is_exported)
             && self.bytes_lacking(topic, planned.to, false) <= MOVE_REST_BYTES_MAX;
+
         match planned.suspended_at {
-            None if is_close && self.homes.begins_move(now, topic) => {
-                planned.suspended_at = Some(now)
+            None if is_close => {
+                let has_turn = self.homes.moves_mut().take_turn(now, topic);
+                planned.suspended_at = has_turn.then_some(now);
             }
             Some(_) if is_close && has_stopped => {
                 sometimes!("home_moved");
@@ -217,16 +178,20 @@ impl Replicator {
                 return Some(Review::waiting(HomeRole::Unknown));
             }
             // Publishers are faster than the copy, or the disk fails. Consumers must go on.
-            Some(since) if has_report && !is_close && now.since(since) >= self.home_timeout() => {
+            Some(since) if has_report && !is_close && now.since(since) >= timeout => {
                 planned.suspended_at = None;
             }
             Some(_) | None => {}
         }
-        *self.leader_mut(topic)?.planned_move() = Some(planned);
+        *self.homes.leader_mut(topic)?.planned_move() = Some(planned);
+
         let Some(at) = planned.suspended_at else { return Some(serving) };
         Some(Review {
-            action: PendingAction::Copy { exports, by: self.recall_at(at) },
-            is_overdue: now.since(at) >= self.home_timeout(),
+            action: PendingAction::Copy {
+                exports,
+                by: self.homes.moves().recall_at(at, timeout, self.leaving),
+            },
+            is_overdue: now.since(at) >= timeout,
             ..Review::waiting(HomeRole::StoresOnly)
         })
     }

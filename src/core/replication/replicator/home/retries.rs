@@ -10,10 +10,9 @@ use grapevine_gossip::codec::{Decode, Encode};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{ChapterName, Retries, Retry};
 
-use super::{Phase, about};
+use super::about;
 use crate::Replicator;
 use crate::chapter::Chapter;
-use crate::events::Output;
 use crate::frame::{FrameError, Payload};
 
 /// Most records and most channels in one frame; both together fit. Further channels get late
@@ -33,17 +32,35 @@ pub(crate) struct StoredRecord {
     is_safe: bool,
 }
 
+/// Reads the fields of a [`Payload::Retries`].
+pub(crate) fn decode_retries(
+    channels: &[&str],
+    records: &[StoredRecord],
+) -> Result<Retries, FrameError> {
+    if records.len() > RECORDS_MAX || channels.len() > CHANNELS_MAX {
+        return Err(FrameError::TooLong);
+    }
+
+    let channels = channels.iter().map(|name| ChannelName::new(*name));
+    let channels = channels.collect::<Result<_, _>>().map_err(|_| FrameError::Name)?;
+    let records = Vec::from_iter(records.iter().filter(|it| it.is_safe).map(|record| {
+        let StoredRecord { id, message_id, wall, key, last_other, .. } = *record;
+        Retry { id, message_id, wall, seq: 0, key, last_other }
+    }));
+    Ok(Retries { chapter: None, channels, records })
+}
+
 impl Replicator {
     /// Since when the latest of the expected nodes is away that this home has never asked. An
     /// earlier process may have gone on without such a node, which may then bring late messages.
     pub(super) fn unheard_since(&self, now: Moment, topic: &TopicName) -> Option<Moment> {
-        let Phase::Leading(leader) = &self.homes.get(topic)?.phase else { return None };
+        let leader = self.homes.leader(topic)?;
         let known = self.nodes.iter().map(|(node, _)| node);
-        let unheard = known.filter(|node| *node != self.me && !leader.has_asked(*node));
+        let unheard = known.filter(|node| *node != self.me && !leader.wait().knows(*node));
         let awaited = unheard.filter(|&node| {
             self.expects(node) && !self.is_forgotten(now, node) && !self.has_left(node)
         });
-        awaited.filter_map(|node| self.gone.get(&node).copied().or(self.members_since)).max()
+        awaited.filter_map(|node| self.liveness.away_since(node)).max()
     }
 
     /// Whether a record has had the replicas that an `OK` promises, even if one of their nodes is
@@ -60,21 +77,14 @@ impl Replicator {
             || self.is_durable(&chapter, seq..seq + 1, min)
     }
 
-    /// The message id from which on the replicas of this home lack its retries; `None` without
-    /// replicas.
-    pub fn first_unreplicated_retry(&mut self, topic: &TopicName) -> Option<u64> {
-        let replicas = self.leader_mut(topic)?.id_replicas();
-        (!replicas.nodes().is_empty()).then_some(*replicas.retries_end())
-    }
-
-    /// Sends them the retries from there on, up to the first one that is not safe yet.
+    /// Sends retries to the replicas of this home, up to the first one that is not safe yet.
     pub fn replicate_retries(&mut self, topic: &TopicName, lists: &[Retries], min: usize) {
         // The next home must not rely on a record that is lost with this one.
         let min = min.max(2);
         for list in lists {
             let is_safe = |retry: &&Retry| self.is_listed_safe(topic, list, retry, min);
             let safe = &list.records[..list.records.iter().take_while(is_safe).count()];
-            let Some(leader) = self.leader_mut(topic) else { return };
+            let Some(leader) = self.homes.leader_mut(topic) else { return };
             let replicas = leader.id_replicas();
             if let Some(last) = safe.last() {
                 *replicas.retries_end() = last.message_id.saturating_add(1);
@@ -124,27 +134,6 @@ impl Replicator {
             }));
             self.send(to, &about(topic), Payload::Retries { channels: channels.clone(), records });
         }
-    }
-
-    /// Handles a frame with such records.
-    pub(in crate::replicator) fn receive_retries(
-        &mut self,
-        topic: TopicName,
-        channels: &[&str],
-        records: &[StoredRecord],
-    ) -> Result<(), FrameError> {
-        if records.len() > RECORDS_MAX || channels.len() > CHANNELS_MAX {
-            return Err(FrameError::TooLong);
-        }
-        let channels = channels.iter().map(|name| ChannelName::new(*name));
-        let channels = channels.collect::<Result<_, _>>().map_err(|_| FrameError::Name)?;
-        let records = Vec::from_iter(records.iter().filter(|it| it.is_safe).map(|record| {
-            let StoredRecord { id, message_id, wall, key, last_other, .. } = *record;
-            Retry { id, message_id, wall, seq: 0, key, last_other }
-        }));
-        let retries = Retries { chapter: None, channels, records };
-        self.outputs.push_back(Output::AddRetries { topic, retries });
-        Ok(())
     }
 }
 

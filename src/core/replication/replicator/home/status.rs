@@ -11,18 +11,13 @@ use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
-use super::{Phase, about, is_greater};
+use super::topic::Phase;
+use super::{about, is_greater};
 use crate::Replicator;
 use crate::chapter::Term;
 use crate::frame::{FrameError, HomeStatus, HomeStep, Payload, REPLICA_NODES_MAX};
 
 impl Replicator {
-    /// Notes the first message id of this process. After a restart it is ahead of the clock, and
-    /// the next home must know that even if this one is lost.
-    pub fn note_first_id(&mut self, id: u64) {
-        self.homes.note_id(id);
-    }
-
     /// Sends the claim of a topic to a node.
     pub(super) fn tell(&mut self, now: Moment, topic: &TopicName, to: NodeId, step: HomeStep) {
         let Some(home) = self.homes.get(topic).filter(|_| self.is_connected(to)) else { return };
@@ -30,22 +25,16 @@ impl Replicator {
             matches!(step, HomeStep::Replies | HomeStep::Works { .. } | HomeStep::Answers { .. });
         let members = if has_members {
             self.living_nodes()
-        } else if let Phase::Leading(leader) = &home.phase {
+        } else if let Some(leader) = home.leader() {
             let is_request = matches!(step, HomeStep::Gathers { .. });
-            let named = leader.awaited().filter(|node| !is_request || !self.is_connected(*node));
+            let named =
+                leader.wait().nodes().filter(|node| !is_request || !self.is_connected(*node));
             named.take(REPLICA_NODES_MAX).collect()
         } else {
             Vec::new()
         };
-        let missing = home.missing.keys().copied().take(REPLICA_NODES_MAX);
-        let own_id = home.progress.map_or(0, |progress| progress.highest_id);
-        let status = HomeStatus {
-            claim: home.claim.map(Into::into),
-            step,
-            highest_id: own_id.max(self.homes.highest_id()),
-            members,
-            missing: missing.collect(),
-        };
+
+        let status = home.status(step, members, self.homes.highest_id());
         self.send(to, &about(topic), Payload::Home(status));
         if matches!(step, HomeStep::Asks | HomeStep::Gathers { .. })
             && let Some(stream) = self.streams.get_mut(&to)
@@ -73,6 +62,7 @@ impl Replicator {
         }
         self.homes.note_id(status.highest_id);
         let claim = status.claim.map(Term::from);
+
         // A node that only hears a question does not ask in turn, or all nodes would make a claim.
         let is_concerned = claim.is_some() || self.homes.knows(topic);
         let home = if is_concerned { self.homes.insert_remote(topic, now) } else { None };
@@ -80,19 +70,22 @@ impl Replicator {
             self.reply_without_home(from, topic, status);
             return Ok(());
         };
+
         // A claim that only this node's file has may be outdated, so it is not followed yet.
-        let is_confirmed = matches!(home.phase, Phase::Asking(_)) && home.claim == claim;
-        if let Some(claim) = claim.filter(|it| is_confirmed || is_greater(topic, *it, home.claim)) {
+        let is_confirmed = matches!(home.phase(), Phase::Asking(_)) && home.claim() == claim;
+        if let Some(claim) = claim.filter(|it| is_confirmed || is_greater(topic, *it, home.claim()))
+        {
             self.follow_claim(now, topic, from, claim);
         }
+
         let Some(home) = self.homes.get_mut(topic) else { return Ok(()) };
-        let is_same_claim = home.claim == claim;
-        let is_follower = matches!(home.phase, Phase::Following(_));
+        let is_same_claim = home.claim() == claim;
+        let is_follower = matches!(home.phase(), Phase::Following(_));
         let is_from_home = is_same_claim && claim.is_some_and(|claim| claim.primary == from);
         match status.step {
-            HomeStep::Asks if self.is_home(topic) => self.await_returning(now, topic, from),
+            HomeStep::Asks if home.leader().is_some() => self.await_returning(now, topic, from),
             HomeStep::Asks => self.tell(now, topic, from, HomeStep::Replies),
-            HomeStep::Replies => self.note_reply(now, topic, from, &status.members),
+            HomeStep::Replies => home.note_reply(now, self.me, from, &status.members),
             HomeStep::Works { .. } | HomeStep::Answers { .. }
                 if is_same_claim || mutant!(CountsOldAnswer) =>
             {
@@ -113,8 +106,8 @@ impl Replicator {
     /// Adopts a claim that has come from another node. The last home may not reach that node, and
     /// the followers of the last home may not either.
     fn follow_claim(&mut self, now: Moment, topic: &TopicName, from: NodeId, claim: Term) {
-        let was_home = self.is_home(topic);
-        let last = self.homes.get(topic).and_then(|home| home.claim).map(|it| it.primary);
+        let was_home = self.homes.is_home(topic);
+        let last = self.homes.claim(topic).map(|it| it.primary);
         self.adopt(now, topic, claim);
         if claim.primary == self.me {
             return;
@@ -124,21 +117,6 @@ impl Replicator {
         }
         if let Some(last) = last.filter(|last| ![from, claim.primary].contains(last)) {
             self.tell(now, topic, last, HomeStep::Tells);
-        }
-    }
-
-    /// Notes the reply to this node's question.
-    fn note_reply(&mut self, now: Moment, topic: &TopicName, from: NodeId, members: &[NodeId]) {
-        let me = self.me;
-        let Some(Phase::Asking(Some(wait))) = self.homes.get_mut(topic).map(|it| &mut it.phase)
-        else {
-            return;
-        };
-        wait.end(from);
-        for &node in members {
-            if node != me && !wait.knows(node) && !mutant!(AwaitsOnlyOwnMembers) {
-                wait.resume(now, node, 0);
-            }
         }
     }
 

@@ -8,20 +8,18 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
-use super::Home;
-use super::nodes::Absence;
-use crate::Replicator;
+use super::follower::Follower;
+use super::leader::Leader;
+use super::moves::Moves;
+use super::topic::Home;
+use super::wait::Wait;
+use super::{Review, UNUSED_MAX};
 use crate::chapter::Term;
-use crate::home_role::{HomeChange, HomeRole};
+use crate::home_role::{HomeChange, HomeProgress, HomeRole};
+use crate::replicator::liveness::{Liveness, MemberChange};
 
 /// Most topics whose homes a node keeps track of because other nodes name them.
 const REMOTE_HOMES_MAX: usize = 1_000_000;
-
-/// Most homes that take the last steps of a planned move at once.
-const MOVING_MAX: usize = 48;
-
-/// After this time such a home lets the next one begin. It may wait for a long job.
-const TURN_MAX: Duration = Duration::from_secs(2);
 
 /// Decides which topics need a home.
 pub struct HomePolicy(Option<NeedsHome>);
@@ -66,9 +64,19 @@ pub struct SavedHomes {
     pub members: BTreeSet<NodeId>,
 }
 
+/// A node to which there is no stream.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Absence {
+    pub(super) since: Moment,
+    /// Whether gossip has reported that it is gone. A node that gossip has never listed may run.
+    pub(super) is_down: bool,
+    /// Whether it had said that it stops, and has nothing left that a home lacks.
+    pub(super) has_left: bool,
+}
+
 /// All that a node knows about homes.
 #[derive(Debug, Default)]
-pub(crate) struct Homes {
+pub struct Homes {
     policy: Option<HomePolicy>,
     by_topic: BTreeMap<TopicName, Home>,
     /// The topics for which something is under way, or due by time.
@@ -86,18 +94,36 @@ pub(crate) struct Homes {
     last_number: u64,
     /// The highest message id that this node has begun with, or that another one has reported.
     highest_id: u64,
-    /// Since when this node is about to stop.
-    stopping_since: Option<Moment>,
-    /// Whether its disk refuses publishes.
+    /// Whether this node's disk refuses publishes.
     is_disk_full: bool,
     /// Whether the last reviews have found that it cannot serve as a home.
     is_unfit: bool,
-    /// The homes that are in the last steps of a planned move, and since when.
-    moving: BTreeMap<TopicName, Moment>,
+    moves: Moves,
     next_sweep: Moment,
 }
 
 impl Homes {
+    pub(super) fn restore(&mut self, saved: SavedHomes) {
+        self.restored = saved;
+    }
+
+    /// What to save for the next process, if that has changed and the members are known.
+    pub(super) fn take_unsaved(&mut self, liveness: &Liveness) -> Option<SavedHomes> {
+        if !self.is_unsaved || !liveness.has_list() {
+            return None;
+        }
+        self.is_unsaved = false;
+
+        let claims = self.iter().filter_map(|(topic, it)| Some((topic.clone(), it.claim()?)));
+        let members = liveness.member_ids().chain(self.restored.members.iter().copied());
+        Some(SavedHomes { claims: claims.collect(), members: members.collect() })
+    }
+
+    /// Has the claims saved again, because damage has destroyed their file.
+    pub const fn note_not_saved(&mut self) {
+        self.is_unsaved = true;
+    }
+
     /// Returns the topics that have no home any more.
     pub(super) fn set_policy(&mut self, policy: HomePolicy) -> Vec<TopicName> {
         self.policy = Some(policy);
@@ -112,7 +138,7 @@ impl Homes {
         self.purpose(topic).is_some()
     }
 
-    pub(super) fn purpose(&self, topic: &TopicName) -> Option<HomePurpose> {
+    fn purpose(&self, topic: &TopicName) -> Option<HomePurpose> {
         let needs_home = self.policy.as_ref()?.0.as_ref()?;
         needs_home(topic)
     }
@@ -121,11 +147,14 @@ impl Homes {
         self.highest_id
     }
 
-    pub(super) fn note_id(&mut self, id: u64) {
+    /// Notes a message id of another node, or the first one of this process. After a restart that
+    /// is ahead of the clock, and the next home must know it even if this one is lost.
+    pub fn note_id(&mut self, id: u64) {
         self.highest_id = self.highest_id.max(id);
     }
 
-    pub(super) fn has_policy(&self) -> bool {
+    /// Whether any topic has a home, or could have one.
+    pub fn has_policy(&self) -> bool {
         self.policy.as_ref().is_some_and(|policy| policy.0.is_some())
     }
 
@@ -142,11 +171,11 @@ impl Homes {
         }
         self.mark(topic);
         let home = self.by_topic.get_mut(topic)?;
-        home.used_at = now;
+        home.note_used(now);
         Some(home)
     }
 
-    /// The same for a topic that another node names.
+    /// The entry of a topic that another node names, which is made unless there are too many.
     pub(super) fn insert_remote(&mut self, topic: &TopicName, now: Moment) -> Option<&mut Home> {
         let has_capacity =
             self.by_topic.len() < REMOTE_HOMES_MAX || self.by_topic.contains_key(topic);
@@ -165,6 +194,41 @@ impl Homes {
 
     pub(super) fn get_mut(&mut self, topic: &TopicName) -> Option<&mut Home> {
         self.by_topic.get_mut(topic)
+    }
+
+    /// Whether a topic has a home, or waits for one. Its chapters then go only to that node.
+    pub(crate) fn has_home(&self, topic: &TopicName) -> bool {
+        self.by_topic.contains_key(topic)
+    }
+
+    /// Whether this node has the greatest claim that it knows for a topic.
+    pub(crate) fn is_home(&self, topic: &TopicName) -> bool {
+        self.leader(topic).is_some()
+    }
+
+    pub(super) fn claim(&self, topic: &TopicName) -> Option<Term> {
+        self.get(topic)?.claim()
+    }
+
+    pub(super) fn leader(&self, topic: &TopicName) -> Option<&Leader> {
+        self.get(topic)?.leader()
+    }
+
+    pub(super) fn leader_mut(&mut self, topic: &TopicName) -> Option<&mut Leader> {
+        self.get_mut(topic)?.leader_mut()
+    }
+
+    pub(super) fn follower_mut(&mut self, topic: &TopicName) -> Option<&mut Follower> {
+        self.get_mut(topic)?.follower_mut()
+    }
+
+    pub(super) fn wait_mut(&mut self, topic: &TopicName) -> Option<&mut Wait> {
+        self.get_mut(topic)?.wait_mut()
+    }
+
+    /// The topics whose home this node is.
+    pub(super) fn led_topics(&self) -> impl Iterator<Item = &TopicName> {
+        self.iter().filter(|(_, home)| home.leader().is_some()).map(|(topic, _)| topic)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&TopicName, &Home)> {
@@ -186,7 +250,7 @@ impl Homes {
         }
     }
 
-    /// The same for an event that matters only while something is under way.
+    /// Lets the next review visit a topic, if something is under way for it.
     pub(crate) fn mark_if_unsettled(&mut self, topic: &TopicName) {
         if self.unsettled.contains(topic) {
             self.mark(topic);
@@ -201,10 +265,17 @@ impl Homes {
         self.marked.extend(self.by_topic.keys().cloned());
     }
 
-    /// Notes that the claim of a topic has changed.
-    pub(super) fn note_change(&mut self, topic: &TopicName) {
+    /// Takes `claim` as the greatest one of a topic.
+    pub(super) fn adopt(&mut self, now: Moment, topic: &TopicName, me: NodeId, claim: Term) {
         self.mark(topic);
         self.is_unsaved = true;
+        if let Some(home) = self.get_mut(topic) {
+            home.adopt(now, me, claim);
+        }
+        if claim.primary != me {
+            // The claim may be newer than what this node knows of the other one's absence.
+            self.end_absence(claim.primary);
+        }
     }
 
     pub(super) fn take_marked(&mut self) -> BTreeSet<TopicName> {
@@ -224,12 +295,77 @@ impl Homes {
         self.has_marked() || !self.unsettled.is_empty()
     }
 
-    pub(super) fn set_settled(&mut self, topic: &TopicName, is_settled: bool) {
-        if is_settled {
+    /// Takes the result of a review. Returns the change for the caller, if there is one.
+    pub(super) fn conclude_review(
+        &mut self,
+        now: Moment,
+        topic: &TopicName,
+        review: Review,
+        unheard_since: Option<Moment>,
+    ) -> Option<HomeChange> {
+        if review.is_settled {
             self.unsettled.remove(topic);
         } else if !self.unsettled.contains(topic) {
             self.unsettled.insert(topic.clone());
         }
+
+        let number = self.last_number + 1;
+        let next = HomeChange { number, stalls: self.stalls, ..HomeChange::FIRST };
+        let change = self.get_mut(topic)?.conclude_review(now, review, unheard_since, next)?;
+        self.last_number = number;
+        Some(change)
+    }
+
+    /// Takes the caller's report, unless it is about an earlier role.
+    pub(crate) fn note_progress(&mut self, topic: &TopicName, progress: HomeProgress) {
+        let Some(home) = self.get_mut(topic) else { return };
+        let is_current = home.note_progress(progress);
+        if is_current {
+            self.mark(topic);
+        }
+    }
+
+    /// Notes that this node has stored or delivered messages as the home of a topic.
+    pub fn note_used(&mut self, topic: &TopicName) {
+        if let Some(leader) = self.leader_mut(topic) {
+            leader.set_replaced(None);
+        }
+    }
+
+    /// Notes that these nodes get the records of a new chapter, and so their ids.
+    pub(crate) fn note_id_replicas(&mut self, topic: &TopicName, nodes: &[NodeId]) {
+        if let Some(leader) = self.leader_mut(topic) {
+            leader.id_replicas().note_chapter(nodes);
+            self.mark(topic);
+        }
+    }
+
+    /// The message id from which on the replicas of this home lack its retries; `None` without
+    /// replicas.
+    pub fn first_unreplicated_retry(&mut self, topic: &TopicName) -> Option<u64> {
+        let replicas = self.leader_mut(topic)?.id_replicas();
+        (!replicas.nodes().is_empty()).then_some(*replicas.retries_end())
+    }
+
+    /// Whether the dedup ids of an earlier home are on their way, behind its backlog. Publishers do
+    /// not wait again for a node without which messages were stored already.
+    pub(super) fn awaits_ids_of_earlier_home(&self, topic: &TopicName) -> bool {
+        self.get(topic).is_some_and(Home::awaits_earlier_home)
+            && self.purpose(topic) == Some(HomePurpose::Deduplication)
+    }
+
+    /// Whether a home that is about to move waits only for the answers of its consumers.
+    pub fn awaits_consumers(&self) -> bool {
+        self.by_topic.values().any(|home| {
+            let is_moving = home.leader().and_then(Leader::next_home).is_some();
+            is_moving && home.progress_as(HomeRole::StoresOnly).is_some_and(|it| it.has_in_flight)
+        })
+    }
+
+    /// Counts the messages that a node sends after the home has delivered without it. Returns how
+    /// many of `count` are late.
+    pub(crate) fn count_late(&mut self, topic: &TopicName, from: NodeId, count: u64) -> u64 {
+        self.get_mut(topic).map_or(0, |home| home.count_late(from, count))
     }
 
     /// A number that this process has not used for a change or a request.
@@ -243,29 +379,24 @@ impl Homes {
         HomeChange { number: self.next_number(), role, stalls: self.stalls, ..HomeChange::FIRST }
     }
 
-    pub(super) const fn stalls(&self) -> u64 {
-        self.stalls
-    }
-
     /// A process that has stood still knows nothing of how long others have been away.
     pub(super) fn note_stall(&mut self, now: Moment, stalls: u64) {
         self.stalls = stalls;
         for absence in self.absent.values_mut() {
-            absence.restart(now);
+            absence.since = now;
+        }
+        for home in self.by_topic.values_mut() {
+            home.restart_wait();
         }
         self.mark_all();
     }
 
-    pub(super) const fn is_stopping(&self) -> bool {
-        self.stopping_since.is_some()
+    pub(super) const fn moves(&self) -> &Moves {
+        &self.moves
     }
 
-    pub(super) const fn stopping_since(&self) -> Option<Moment> {
-        self.stopping_since
-    }
-
-    pub(super) fn begin_stop(&mut self, now: Moment) {
-        self.stopping_since.get_or_insert(now);
+    pub(super) const fn moves_mut(&mut self) -> &mut Moves {
+        &mut self.moves
     }
 
     pub(super) const fn is_disk_full(&self) -> bool {
@@ -278,39 +409,43 @@ impl Homes {
 
     /// Notes whether this node can serve as a home. After a change, its homes may move or stay.
     pub(super) fn note_fitness(&mut self, can_serve: bool) {
-        if std::mem::replace(&mut self.is_unfit, !can_serve) == can_serve {
+        let could_serve = !self.is_unfit;
+        if can_serve != could_serve {
+            self.is_unfit = !can_serve;
             self.mark_all();
         }
     }
 
-    /// Returns whether a home may take the last steps of its move now. Its clients wait during
-    /// those, and would wait for all other topics too if these moved at once.
-    pub(super) fn begins_move(&mut self, now: Moment, topic: &TopicName) -> bool {
-        self.moving.retain(|_, since| now.since(*since) < TURN_MAX);
-        let has_turn = self.moving.len() < MOVING_MAX;
-        if has_turn {
-            self.moving.insert(topic.clone(), now);
+    pub(super) fn is_sweep_due(&self, now: Moment) -> bool {
+        self.next_sweep <= now
+    }
+
+    /// Forgets the nodes that have been absent or missing for `forget_after`. Those that are
+    /// `forgotten` are no longer missing either.
+    pub(super) fn sweep(&mut self, now: Moment, forget_after: Duration, forgotten: &[NodeId]) {
+        self.next_sweep = now + UNUSED_MAX;
+        let is_recent = |since| now.since(since) < forget_after;
+        self.absent.retain(|_, absence| is_recent(absence.since));
+        for home in self.by_topic.values_mut() {
+            home.retain_missing(|node, since| is_recent(since) && !forgotten.contains(&node));
         }
-        has_turn
     }
 
-    /// Notes that the next home has all of a topic.
-    pub(super) fn end_move(&mut self, topic: &TopicName) {
-        self.moving.remove(topic);
-    }
-
-    /// Returns `true` once in each `period`.
-    pub(super) fn is_sweep_due(&mut self, now: Moment, period: Duration) -> bool {
-        let is_due = self.next_sweep <= now;
-        if is_due {
-            self.next_sweep = now + period;
+    /// A node that is not expected any more is not missing either.
+    pub(crate) fn end_warnings_about(&mut self, node: NodeId) {
+        for home in self.by_topic.values_mut() {
+            home.retain_missing(|missing, _| missing != node);
         }
-        is_due
+        self.mark_all();
     }
 
-    /// What is known of a node that is out of reach. Its absence begins now at the latest.
-    pub(super) fn absence(&mut self, node: NodeId, now: Moment) -> &mut Absence {
-        self.absent.entry(node).or_insert_with(|| Absence::new(now))
+    /// Notes that a node is out of reach, since `now` at the latest. Returns what is known of it.
+    pub(super) fn note_absent(&mut self, node: NodeId, now: Moment) -> Absence {
+        *self.absence_mut(node, now)
+    }
+
+    fn absence_mut(&mut self, node: NodeId, now: Moment) -> &mut Absence {
+        self.absent.entry(node).or_insert(Absence { since: now, is_down: false, has_left: false })
     }
 
     pub(super) const fn absences(&self) -> &BTreeMap<NodeId, Absence> {
@@ -321,8 +456,40 @@ impl Homes {
         self.absent.remove(&node);
     }
 
-    pub(super) fn forget_absent_nodes(&mut self, now: Moment, after: Duration) {
-        self.absent.retain(|_, absence| absence.duration(now) < after);
+    /// Notes that the stream to a node has ended, before `liveness` does. `has_left`: the node had
+    /// said that it stops, and has nothing left that a home lacks.
+    pub(in crate::replicator) fn note_stream_lost(
+        &mut self,
+        now: Moment,
+        liveness: &Liveness,
+        node: NodeId,
+        has_left: bool,
+    ) {
+        self.absent.insert(node, Absence { since: now, is_down: liveness.is_down(node), has_left });
+        for home in self.by_topic.values_mut() {
+            home.lose_node(node);
+        }
+        self.mark_all();
+    }
+
+    /// Follows a change of the members, which `liveness` has taken already.
+    pub(in crate::replicator) fn note_members(
+        &mut self,
+        now: Moment,
+        liveness: &Liveness,
+        change: &MemberChange,
+        has_stream: impl Fn(NodeId) -> bool,
+    ) {
+        for &node in change.departed.iter().filter(|node| !has_stream(**node)) {
+            self.absence_mut(node, now).is_down = true;
+        }
+        for &node in &change.arrived {
+            self.end_absence(node); // its stream is about to open
+        }
+
+        // This process now has newer knowledge of the members than the last one.
+        self.restored.members.retain(|node| !liveness.is_member(*node));
+        self.note_change_of_members();
     }
 
     /// The members of the last process, as long as they are worth waiting for.
@@ -330,40 +497,22 @@ impl Homes {
         &self.restored.members
     }
 
-    /// Notes that this process has newer knowledge of a node. Returns whether it was such a member.
-    pub(super) fn forget_restored_member(&mut self, node: NodeId) -> bool {
-        self.restored.members.remove(&node)
+    /// Stops waiting for a node that has left, if it is a member of the last process.
+    pub(super) fn note_left(&mut self, now: Moment, node: NodeId) {
+        let was_awaited = self.restored.members.remove(&node);
+        if was_awaited {
+            self.absence_mut(node, now).has_left = true;
+            self.note_change_of_members();
+        }
     }
 
-    pub(super) fn forget_restored_members(&mut self) {
-        self.is_unsaved |= !std::mem::take(&mut self.restored.members).is_empty();
+    pub(crate) fn forget_restored_members(&mut self) {
+        self.is_unsaved |= !self.restored.members.is_empty();
+        self.restored.members.clear();
     }
 
-    pub(super) fn note_change_of_members(&mut self) {
+    fn note_change_of_members(&mut self) {
         self.is_unsaved |= !self.is_empty();
         self.mark_all();
-    }
-}
-
-impl Replicator {
-    /// Takes what the last process has saved. Call this before the policy is set.
-    pub fn restore_homes(&mut self, saved: SavedHomes) {
-        self.homes.restored = saved;
-    }
-
-    /// What to save for the next process, if that has changed since the last call.
-    pub fn take_unsaved_homes(&mut self) -> Option<SavedHomes> {
-        let members = self.members.as_ref()?;
-        if !std::mem::take(&mut self.homes.is_unsaved) {
-            return None;
-        }
-        let claims = self.homes.iter().filter_map(|(topic, it)| Some((topic.clone(), it.claim?)));
-        let members = members.keys().chain(self.homes.restored_members()).copied();
-        Some(SavedHomes { claims: claims.collect(), members: members.collect() })
-    }
-
-    /// Has the claims saved again, because damage has destroyed their file.
-    pub const fn homes_not_saved(&mut self) {
-        self.homes.is_unsaved = true;
     }
 }

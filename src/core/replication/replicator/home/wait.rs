@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_protocol::{Moment, TopicName};
-
-use super::Phase;
-use crate::Replicator;
+use grapevine_protocol::Moment;
 
 /// The nodes whose answers are missing.
 #[derive(Debug)]
@@ -56,7 +53,7 @@ impl Wait {
         self.resume(now, node, request);
     }
 
-    /// The same without a new beginning of the wait.
+    /// Waits for a node, without a new beginning of the wait.
     pub(super) fn resume(&mut self, now: Moment, node: NodeId, request: u64) {
         self.ended.remove(&node);
         self.awaited.insert(node, Awaited::asked(now, request));
@@ -109,44 +106,15 @@ impl Wait {
         now.since(self.since)
     }
 
+    /// For how long each awaited node has made no progress.
+    pub(super) fn times_without_progress(
+        &self,
+        now: Moment,
+    ) -> impl Iterator<Item = (NodeId, Duration)> {
+        self.awaited.iter().map(move |(node, awaited)| (*node, now.since(awaited.progress_at)))
+    }
+
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.awaited.keys().copied()
-    }
-}
-
-impl Phase {
-    pub(super) fn wait_mut(&mut self) -> Option<&mut Wait> {
-        match self {
-            Self::Asking(wait) => wait.as_mut(),
-            Self::Leading(leader) => Some(leader.wait_mut()),
-            Self::Following(_) => None,
-        }
-    }
-}
-
-impl Replicator {
-    /// Stops waiting for the nodes that have left, are down while the topic has replicas, or have
-    /// used up their time. Returns them.
-    pub(super) fn end_hopeless_waits(&mut self, now: Moment, topic: &TopicName) -> Vec<NodeId> {
-        let wait = self.homes.get_mut(topic).and_then(|home| home.phase.wait_mut());
-        let mut awaited = wait.map(|wait| wait.awaited.clone()).unwrap_or_default();
-        let timeout = self.home_timeout();
-        awaited.retain(|&node, awaited| {
-            if self.is_connected(node) {
-                return now.since(awaited.progress_at) >= timeout;
-            }
-            let absence = *self.homes.absence(node, now);
-            absence.has_left()
-                || absence.duration(now) >= timeout
-                || absence.is_down() && self.is_replicated(topic)
-                || !self.expects(node)
-                || self.is_hanging(node)
-        });
-        if let Some(wait) = self.homes.get_mut(topic).and_then(|home| home.phase.wait_mut()) {
-            for &node in awaited.keys() {
-                wait.end(node);
-            }
-        }
-        awaited.into_keys().collect()
     }
 }

@@ -175,7 +175,7 @@ impl Nodes {
 
     /// Tells a home that it has stored a message.
     pub(crate) fn use_home(&mut self, index: usize) {
-        self.nodes[index].core.as_mut().unwrap().note_home_used(&topic());
+        self.nodes[index].core.as_mut().unwrap().homes_mut().note_used(&topic());
     }
 
     /// The first step of a stop. Gossip says nothing of it.
@@ -261,7 +261,7 @@ impl Nodes {
     /// Takes a node off the list of members of another one. Their stream stays as it is.
     pub(crate) fn miss_member(&mut self, index: usize, lost: usize) {
         let lost_id = NodeId(lost as u64);
-        let members = self.core(index).members.iter().flat_map(|all| all.values().copied());
+        let members = self.core(index).liveness.members().copied();
         let members = members.filter(|member| member.node != lost_id).collect();
         self.tell(index, Input::Members(members));
         self.work();
