@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use grapevine_replication::ChapterState;
 use grapevine_storage::{
-    BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, LogId, MessageKeys,
+    ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, LogId, MessageKeys, Reader,
     Record, SavedTopic, format_1,
 };
 
@@ -111,7 +111,7 @@ fn write_state(dir: &ChapterDir) -> io::Result<()> {
     let Some(mut state) = dir.read_state()?.and_then(|bytes| ChapterState::decode(&bytes)) else {
         return Ok(());
     };
-    let Some(released) = state.channels.remove(BACKLOG) else { return Ok(()) };
+    let Some(released) = state.channels.remove(&Reader::Backlog) else { return Ok(()) };
     let end = Log::open(DryDisk(dir.disk()), super::options())?.0.end();
     state.is_deleted |= state.channels.is_empty() && released.first_missing(0) >= end.seq;
     dir.write_state(&state.encode(), true)

@@ -87,7 +87,7 @@ impl Progress {
         mutant!(FailoverForgetsAttempts, return Ok(Self::default()));
         let mut searches = Vec::new();
         let mut first = log.end();
-        for (name, finished) in known.channels.iter().filter(|(name, _)| !name.is_ephemeral()) {
+        for (name, finished) in known.listed() {
             let prior_attempts = known.prior_attempts.get(name);
             let start = start_of(name, finished);
             let last_attempt = prior_attempts

@@ -7,14 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, ChapterName, Disk, LogId, Position, PriorAttempts, RETAINED, Ranges, SavedChapter,
+    ChapterName, Disk, Finished, LogId, Position, PriorAttempts, Ranges, Reader, ReplayMark,
+    SavedChapter,
 };
 
 use crate::cursor::ChannelCursor;
+use crate::replay_marks::replays_of;
 use crate::topic::handover::Handover;
 use crate::topic::replication::ChapterUpdates;
 use crate::topic_log::TopicLog;
-use crate::{Channel, ReplicationHandle, repeat_marks, replay_marks};
+use crate::{Channel, ReplicationHandle, repeat_marks};
 
 /// This node's role for a chapter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -62,16 +64,16 @@ pub(crate) struct ChapterInfo {
     /// Listed channels that were deleted before the release, each with the number of records that
     /// the chapter had at the time.
     deleted: BTreeMap<ChannelName, u64>,
-    /// Listed channels that the replicas do not know yet, each with the records before its first.
-    newly_listed: Vec<(ChannelName, Ranges)>,
+    /// Readers that the replicas do not know yet, each with the records before its first.
+    newly_listed: Vec<(Reader, Ranges)>,
     /// New channels that must be listed before the next record is written.
     joining: Vec<ChannelName>,
     /// Whether backlog was released or dropped since the last updates.
     has_less_backlog: bool,
     /// If the replicas retain the chapter too: the first record that they retain.
     retained_from: Option<u64>,
-    /// The [marks](crate::replay_marks) of the channels that have replayed the chapter.
-    replays: BTreeMap<ChannelName, Vec<ChannelName>>,
+    /// The replays of each channel that has replayed the chapter.
+    replays: BTreeMap<ChannelName, Vec<Reader>>,
     /// The late messages whose retries are stored too. No replay delivers them.
     repeats: Ranges,
     updates: ChapterUpdates,
@@ -120,24 +122,26 @@ impl ChapterInfo {
         }
     }
 
-    /// Takes from the entries of the chapter's state what is retained and replayed.
-    pub(crate) fn adopt_history(&mut self, entries: &BTreeMap<ChannelName, Ranges>) {
-        self.retained_from = entries.get(RETAINED).map(|done| done.first_missing(0));
-        self.repeats = entries.get(RETAINED).map(repeat_marks::marked).unwrap_or_default();
-        let marks = self.listed.keys().map(|name| (name.clone(), replay_marks(entries, name)));
-        self.replays = marks.filter(|(_, marks)| !marks.is_empty()).collect();
+    /// Takes from the chapter's state what is retained and replayed.
+    pub(crate) fn adopt_retained(&mut self, finished: &Finished) {
+        if let Some(done) = finished.get(&Reader::Retention) {
+            self.apply_remote_retention(done);
+        }
+        let replays = self.listed.keys().map(|name| (name.clone(), replays_of(finished, name)));
+        self.replays = replays.filter(|(_, replays)| !replays.is_empty()).collect();
     }
 
-    /// Takes what another node has reported for an entry that is no channel.
-    pub(crate) fn apply_remote_history(&mut self, name: &ChannelName, done: &Ranges) {
-        if **name == *RETAINED {
-            self.retained_from = self.retained_from.max(Some(done.first_missing(0)));
-            self.repeats.union(&repeat_marks::marked(done));
-        } else if replay_marks::is_mark(name)
-            && !self.replays.values().flatten().any(|it| it == name)
-        {
+    /// Takes what another node has reported for the retention.
+    pub(crate) fn apply_remote_retention(&mut self, done: &Ranges) {
+        self.retained_from = self.retained_from.max(Some(done.first_missing(0)));
+        self.repeats.union(&repeat_marks::marked(done));
+    }
+
+    /// Takes a replay that another node has reported.
+    pub(crate) fn apply_remote_replay(&mut self, replay: &Reader) {
+        if !self.replays.values().flatten().any(|known| known == replay) {
             // The last primary began this replay just before it was lost. It ends there.
-            self.updates.finished.push((name.clone(), Ranges::all()));
+            self.updates.finished.push((replay.clone(), Ranges::all()));
         }
     }
 
@@ -150,8 +154,7 @@ impl ChapterInfo {
     pub(crate) fn add_repeats(&mut self, repeats: &Ranges) {
         self.repeats.union(repeats);
         if self.is_retained() {
-            let name = ChannelName::new(RETAINED).expect("the name is valid");
-            self.updates.finished.push((name, repeat_marks::marks(repeats)));
+            self.updates.finished.push((Reader::Retention, repeat_marks::marks(repeats)));
         }
     }
 
@@ -172,8 +175,7 @@ impl ChapterInfo {
         let has_entries = self.has_listed() || high_watermark > 0;
         if self.role == Role::Primary && has_entries && self.retained_from < Some(first) {
             self.retained_from = Some(first);
-            let name = ChannelName::new(RETAINED).expect("the name is valid");
-            self.newly_listed.push((name, Ranges::below(first)));
+            self.newly_listed.push((Reader::Retention, Ranges::below(first)));
         }
     }
 
@@ -190,7 +192,7 @@ impl ChapterInfo {
             return;
         };
         self.list(channel, high_watermark);
-        let mark = replay_marks::mark(channel, wall);
+        let mark = Reader::Replay(ReplayMark::new(channel, wall));
         let mut left_out = Ranges::below(first.max(retained_from));
         left_out.union(&self.repeats);
         self.newly_listed.push((mark.clone(), left_out));
@@ -229,13 +231,13 @@ impl ChapterInfo {
         self.deleted.remove(channel);
         if !channel.is_ephemeral() && !self.is_listed(channel) {
             self.listed.insert(channel.clone(), ListedChannel::default());
-            self.newly_listed.push((channel.clone(), Ranges::below(first)));
+            self.newly_listed.push((Reader::of(channel), Ranges::below(first)));
         }
     }
 
     /// Announces listed channels that the replicas do not know, with the next updates.
     pub(crate) fn announce(&mut self, channels: Vec<ChannelName>) {
-        self.newly_listed.extend(channels.into_iter().map(|channel| (channel, Ranges::new())));
+        self.newly_listed.extend(channels.iter().map(|name| (Reader::of(name), Ranges::new())));
     }
 
     /// Lets a new channel join this open chapter. Returns `false` if the chapter must end instead.
@@ -316,7 +318,7 @@ impl ChapterInfo {
     fn report_finished(&mut self, channel: &ChannelName, done: Ranges) {
         let marks = self.replays.get(channel).into_iter().flatten();
         self.updates.finished.extend(marks.map(|mark| (mark.clone(), done.clone())));
-        self.updates.finished.push((channel.clone(), done));
+        self.updates.finished.push((Reader::of(channel), done));
     }
 
     /// Notes that the backlog was released.
@@ -332,7 +334,7 @@ impl ChapterInfo {
         let done = Ranges::from_iter([(from.seq, to.seq)]);
         for (channel, known) in &mut self.listed {
             known.finished.union(&done);
-            self.updates.finished.push((channel.clone(), done.clone()));
+            self.updates.finished.push((Reader::of(channel), done.clone()));
         }
         self.has_less_backlog = true;
     }
@@ -358,12 +360,10 @@ impl ChapterInfo {
     pub(crate) fn take_updates(&mut self, high_watermark: Position) -> ChapterUpdates {
         let mut updates = std::mem::take(&mut self.updates);
         updates.finished.splice(..0, self.newly_listed.drain(..));
-        if std::mem::take(&mut self.has_less_backlog)
-            && high_watermark.seq > 0
-            && let Ok(backlog) = ChannelName::new(BACKLOG)
-        {
-            updates.finished.push((backlog, Ranges::below(high_watermark.seq)));
+        if self.has_less_backlog && high_watermark.seq > 0 {
+            updates.finished.push((Reader::Backlog, Ranges::below(high_watermark.seq)));
         }
+        self.has_less_backlog = false;
         updates
     }
 }

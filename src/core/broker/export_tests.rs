@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, ChapterName, Disk as _, Log, LogOptions, MemoryDisk, Mode, Ranges,
-    TopicFiles,
+    Batch, CacheBudget, ChapterName, Disk as _, Log, LogOptions, MemoryDisk, Mode, Ranges, Reader,
+    ReplayMark, TopicFiles,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -462,7 +462,7 @@ fn a_replay_gets_a_message_once_that_release_0_2_0_has_left_in_two_places() {
         }
         history.finish_all();
         let disk = history.topic.lock().own_log().disk().snapshot();
-        let channels = CHANNELS.map(|name| (ChannelName::new(name).unwrap(), Ranges::below(50)));
+        let channels = CHANNELS.map(|name| (Reader::decode(name).unwrap(), Ranges::below(50)));
         let known = KnownChapter { channels: channels.into(), ..KnownChapter::default() };
         let name = ChapterName { epoch: 1, writer: 1, number: 1 };
         history.chapters.push(Written { name, disk, known });
@@ -479,10 +479,9 @@ fn a_replay_that_goes_on_at_another_node_gets_such_a_message_once_too() {
             history.publish();
         }
         history.finish_all();
-        let mut channels = BTreeMap::from(
-            CHANNELS.map(|name| (ChannelName::new(name).unwrap(), Ranges::below(50))),
-        );
-        channels.insert(crate::replay_marks::mark("a", 1), Ranges::below(10));
+        let mut channels =
+            BTreeMap::from(CHANNELS.map(|name| (Reader::decode(name).unwrap(), Ranges::below(50))));
+        channels.insert(Reader::Replay(ReplayMark::new("a", 1)), Ranges::below(10));
         for number in 1..=2 {
             let name = ChapterName { epoch: 1, writer: 1, number };
             let disk = history.topic.lock().own_log().disk().snapshot();

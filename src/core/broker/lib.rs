@@ -113,7 +113,6 @@ pub use notifier::Notifier;
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules, Scope};
 pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
 pub use rate::{Rate, RateError};
-pub use replay_marks::replay_marks;
 pub use replica_log::ReplicaLog;
 pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, StoredTopic};
 pub use stored::{FileTask, Loss, Notice, TopicOwner};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, ChapterName, Disk, Log, LogOptions, MemoryDisk, MessageKeys, Mode,
+    Batch, CacheBudget, ChapterName, Disk, Log, LogOptions, MemoryDisk, MessageKeys, Mode, Reader,
     TopicFiles,
 };
 use rand::rngs::SmallRng;
@@ -126,7 +126,7 @@ impl Bench {
             LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 600, cache: Arc::default() };
         let (mut log, _) = Log::open(MemoryDisk::default(), options).unwrap();
         log.append(&mut self.batch(bodies, 0), first_id, 1, self.now.wall).unwrap();
-        let channels = [(ChannelName::new("c").unwrap(), done.iter().copied().collect())].into();
+        let channels = [(Reader::decode("c").unwrap(), done.iter().copied().collect())].into();
         let known = KnownChapter { channels, ..KnownChapter::default() };
         let name = ChapterName { epoch: 1, writer, number: 1 };
         self.topic.add_chapter(name, log, known, self.now, &mut Wakes::default()).unwrap();

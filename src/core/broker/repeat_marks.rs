@@ -2,7 +2,8 @@
 //!
 //! The state of a chapter must say which records these are, so that the next primary knows them. An
 //! entry of their own would make the chapter seem unfinished to the previous release. So they are
-//! noted in the entry [`RETAINED`](grapevine_storage::RETAINED), at numbers that no record has.
+//! noted in the entry of the [retention](grapevine_storage::Reader::Retention), at numbers that no
+//! record has.
 
 use grapevine_storage::Ranges;
 

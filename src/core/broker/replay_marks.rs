@@ -1,54 +1,31 @@
-//! Lets a replay go on at the next primary of a chapter.
-//!
-//! What a channel has finished only grows in a chapter's state, so a replay cannot take it back. It
-//! gets an entry of its own there instead, its *mark*, which is named like an ephemeral channel. A
-//! record is finished for a channel if it is finished in the channel's entry and in all its marks.
+//! Lets a replay go on at the next primary of a chapter, by its
+//! [mark](grapevine_storage::ReplayMark).
 
 use std::collections::BTreeMap;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::Ranges;
+use grapevine_storage::{Finished, Ranges, Reader};
 
-const PREFIX: &str = "replay.";
-
-/// The beginning of the names of a channel's marks. Its own name may be too long for that.
-fn prefix_of(channel: &str) -> String {
-    format!("{PREFIX}{:016x}.", xxhash_rust::xxh3::xxh3_64(channel.as_bytes()))
-}
-
-/// The mark for a replay of `channel` that begins at this wall time.
-pub(crate) fn mark(channel: &str, wall: i64) -> ChannelName {
-    let name = format!("{}{wall:x}#ephemeral", prefix_of(channel));
-    ChannelName::new(name).expect("the name is valid")
-}
-
-pub(crate) fn is_mark(name: &ChannelName) -> bool {
-    name.is_ephemeral() && name.starts_with(PREFIX)
-}
-
-/// The marks of `channel` among the entries of a chapter's state.
-pub fn replay_marks(entries: &BTreeMap<ChannelName, Ranges>, channel: &str) -> Vec<ChannelName> {
-    if !entries.keys().any(is_mark) {
-        return Vec::new();
-    }
-    let prefix = prefix_of(channel);
-    entries.keys().filter(|name| is_mark(name) && name.starts_with(&prefix)).cloned().collect()
+/// The replays of `channel` among the readers of a chapter.
+pub(crate) fn replays_of(finished: &Finished, channel: &str) -> Vec<Reader> {
+    let replays = finished.keys().filter(|reader| matches!(reader, Reader::Replay(_)));
+    replays.filter(|replay| replay.reads_for(channel)).cloned().collect()
 }
 
 /// Takes the records that replays still need out of what their channels have finished. Returns the
 /// seq after the last such record of each channel.
-pub(crate) fn reopen_replayed(
-    entries: &mut BTreeMap<ChannelName, Ranges>,
-) -> BTreeMap<ChannelName, u64> {
+pub(crate) fn reopen_replayed(finished: &mut Finished) -> BTreeMap<ChannelName, u64> {
     let mut ends = BTreeMap::new();
-    for channel in Vec::from_iter(entries.keys().filter(|it| !it.is_ephemeral()).cloned()) {
-        let mut finished = entries[&channel].clone();
-        for mark in replay_marks(entries, &channel) {
-            finished = finished.without(&Ranges::all().without(&entries[&mark]));
+    for channel in Vec::from_iter(finished.keys().filter_map(Reader::channel).cloned()) {
+        let reader = Reader::of(&channel);
+        let mut reopened = Ranges::new();
+        for replay in replays_of(finished, &channel) {
+            reopened.union(&finished[&reader].without(&finished[&replay]));
         }
-        if let Some((_, end)) = entries[&channel].without(&finished).iter().last() {
-            ends.insert(channel.clone(), end);
-            entries.insert(channel, finished);
+
+        if let Some((_, end)) = reopened.iter().last() {
+            ends.insert(channel, end);
+            finished.entry(reader).and_modify(|done| *done = done.without(&reopened));
         }
     }
     ends
@@ -56,20 +33,22 @@ pub(crate) fn reopen_replayed(
 
 #[cfg(test)]
 mod tests {
+    use grapevine_storage::ReplayMark;
+
     use super::*;
 
     #[test]
     fn a_record_is_finished_when_the_channel_and_its_replays_have_finished_it() {
-        let long = ChannelName::new("c".repeat(64)).unwrap();
+        let replayed = ChannelName::new("c").unwrap();
         let other = ChannelName::new("other").unwrap();
-        let mut entries = BTreeMap::from([
-            (long.clone(), Ranges::from_iter([(0, 2), (3, 90)])),
-            (mark(&long, i64::MAX), Ranges::below(50)),
-            (mark(&long, 1), Ranges::below(70)),
-            (other.clone(), Ranges::below(100)),
+        let mut finished = Finished::from([
+            (Reader::of(&replayed), Ranges::from_iter([(0, 2), (3, 90)])),
+            (Reader::Replay(ReplayMark::new(&replayed, 2)), Ranges::below(50)),
+            (Reader::Replay(ReplayMark::new(&replayed, 1)), Ranges::below(70)),
+            (Reader::of(&other), Ranges::below(100)),
         ]);
-        assert_eq!(reopen_replayed(&mut entries), [(long.clone(), 90)].into());
-        assert_eq!(entries[&long], Ranges::from_iter([(0, 2), (3, 50)]));
-        assert_eq!(entries[&other], Ranges::below(100));
+        assert_eq!(reopen_replayed(&mut finished), [(replayed.clone(), 90)].into());
+        assert_eq!(finished[&Reader::of(&replayed)], Ranges::from_iter([(0, 2), (3, 50)]));
+        assert_eq!(finished[&Reader::of(&other)], Ranges::below(100));
     }
 }

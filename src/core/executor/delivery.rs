@@ -7,14 +7,14 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{KnownChapter, ReplicaLog, Role, Topic, replay_marks};
+use grapevine_broker::{KnownChapter, ReplicaLog, Role, Topic};
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{
     Aspect, Chapter, ChapterState, Entry, Input, PauseScope, Queue, Report, Value,
 };
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, RETAINED, Ranges};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Finished, Position, Ranges, Reader};
 use tracing::{error, info, warn};
 
 use crate::host::DiskOf;
@@ -141,7 +141,7 @@ impl<H: Host> Executor<'_, H> {
         if self.host().replicator().may_be_replayed_elsewhere(chapter) {
             topic.stored().lock().forget_replayed_positions(chapter.name(), &known);
         }
-        let is_retained = known.channels.contains_key(RETAINED);
+        let is_retained = known.channels.contains_key(&Reader::Retention);
         if topic.stored().takes_lack_of_channels() || known.lacks_channels() || is_retained {
             // New messages must not get only those channels that this chapter happens to create.
             // And a replay needs a channel that has finished the chapter.
@@ -242,9 +242,11 @@ impl<H: Host> Executor<'_, H> {
     fn has_consumers_for(self, chapter: &Chapter, core: &Topic<DiskOf<H>>) -> bool {
         let replicator = self.host().replicator();
         core.consumed_channels().any(|channel| {
-            let replays = replicator.finished(chapter).map(|it| replay_marks(it, channel));
-            let mut readers = replays.iter().flatten().chain([channel]);
-            readers.any(|reader| replicator.has_messages_for(chapter, reader))
+            let readers = replicator.finished(chapter).into_iter().flat_map(Finished::keys);
+            let mut of_channel = readers.filter(|reader| reader.reads_for(channel));
+            // A backlog goes to a channel that is not listed yet.
+            replicator.has_messages_for(chapter, &Reader::Channel(channel.clone()))
+                || of_channel.any(|reader| replicator.has_messages_for(chapter, reader))
         })
     }
 
@@ -344,11 +346,12 @@ impl<H: Host> Executor<'_, H> {
             if !core.inactive_chapters().iter().any(|(name, _)| *name == chapter.name()) {
                 return;
             }
-            core.channel_names().map(|name| (name.clone(), Ranges::all())).collect()
+            let durable = core.channel_names().filter(|name| !name.is_ephemeral());
+            durable.map(|name| (Reader::of(name), Ranges::all())).collect()
         };
         let finished = self.host().replicator().finished(chapter).cloned();
         // What the replicas have retained has expired or was deleted, if the chapter is finished.
-        if finished.as_ref().is_some_and(|entries| entries.contains_key(RETAINED)) {
+        if finished.as_ref().is_some_and(|entries| entries.contains_key(&Reader::Retention)) {
             return self.host().with_topic(&topic, |core, _, _| core.drop_inactive(chapter.name()));
         }
         self.submit(Input::DeliveryStarted(chapter));

@@ -7,7 +7,7 @@ use grapevine_broker::LateRepeat;
 use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, Input};
-use grapevine_storage::{Ranges, Retries};
+use grapevine_storage::{Finished, Ranges, Reader, Retries};
 
 use crate::{Executor, Host, HostedTopic as _};
 
@@ -43,15 +43,18 @@ impl<H: Host> Executor<'_, H> {
                 }
             }
         }
-        for (name, Repeats { all, mut by_channel }) in by_chapter {
+        for (name, Repeats { all, by_channel }) in by_chapter {
             sometimes!("late_repeat_finished");
             let chapter = &Chapter::of(topic.name(), name);
             let listed = self.host().replicator().finished(chapter).cloned().unwrap_or_default();
-            by_channel.retain(|channel, _| listed.contains_key(channel));
-            let finished = by_channel.into_iter().map(|(channel, seqs)| (channel, ranges(seqs)));
-            let finished = BTreeMap::from_iter(finished);
-            for (channel, done) in &finished {
-                self.submit(Input::Finished { chapter, channel, done });
+            let mut finished = Finished::new();
+            for (channel, seqs) in by_channel {
+                finished.insert(Reader::Channel(channel), ranges(seqs));
+            }
+            finished.retain(|reader, _| listed.contains_key(reader));
+
+            for (reader, done) in &finished {
+                self.submit(Input::Finished { chapter, reader, done });
             }
             self.apply_updates(chapter, &finished);
             self.change(topic, |core, _, _| core.exclude_from_replays(name, &ranges(all)));

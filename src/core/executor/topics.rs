@@ -1,15 +1,13 @@
 //! Passes changes between topics and the replicator, in both directions: what consumers have
 //! finished goes out, and chapters, records and remote progress come in.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{ChapterUpdates, EndReason, Handover, KnownChapter, Now, Topic, Wakes};
 use grapevine_hooks::mutant;
-use grapevine_protocol::ChannelName;
 use grapevine_replication::{Aspect, Chapter, HomeRole, Input, Leaving, PauseScope, Queue, Value};
-use grapevine_storage::{Log, Position, Ranges, Span};
+use grapevine_storage::{Finished, Log, Position, Span};
 use tracing::error;
 
 use crate::host::DiskOf;
@@ -41,8 +39,8 @@ impl<H: Host> Executor<'_, H> {
             if let Some(end) = ended {
                 replicator.handle(now, Input::Ended { chapter, end });
             }
-            for (channel, done) in &finished {
-                replicator.handle(now, Input::Finished { chapter, channel, done });
+            for (reader, done) in &finished {
+                replicator.handle(now, Input::Finished { chapter, reader, done });
             }
             for (channel, prior_attempts) in attempts {
                 replicator
@@ -135,7 +133,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Takes channels that are new to a chapter, and records that were finished at other nodes.
-    pub(crate) fn apply_updates(self, chapter: &Chapter, done: &BTreeMap<ChannelName, Ranges>) {
+    pub(crate) fn apply_updates(self, chapter: &Chapter, done: &Finished) {
         let Some(topic) = self.places().topic_of(chapter) else { return };
         let created = self.change(&topic, |core, now, wakes| {
             let created = core.apply_remote_progress(chapter.name(), done, now, wakes);

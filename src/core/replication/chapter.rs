@@ -4,9 +4,9 @@
 //! and the greatest [`Term`]. Nodes join the states that they receive, so there is no vote, and a
 //! late or dropped frame does no harm.
 //!
-//! Two entries among the channels are no real channels. How far the topic's backlog is released is
-//! stored as the finished records of [`BACKLOG`](grapevine_storage::BACKLOG). So it grows like
-//! everything else, and a new primary continues from there. The other entry is `ASSUMED`.
+//! Not all of its [readers](Reader) are channels. How far the topic's backlog is released, for
+//! example, is stored as the finished records of [`Reader::Backlog`]. So it grows like everything
+//! else, and a new primary continues from there.
 //!
 //! A start may find a chapter without a readable state. Then it is [`ChapterState::assumed`]: it
 //! has no channels and did not begin as backlog, which is true of no real state. Other nodes send
@@ -14,13 +14,13 @@
 //! channels (rule K8). That list is marked as assumed, so that no file is freed before absent nodes
 //! have added theirs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
-use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{ChapterName, RETAINED, Ranges};
+use grapevine_protocol::TopicName;
+use grapevine_storage::{ChapterName, Finished, Ranges, Reader};
 
 /// The name of a replicated log of a topic. Only one process of one node, its writer, ever adds
 /// messages to it.
@@ -81,21 +81,15 @@ pub struct Term {
     pub epoch: u64,
 }
 
-/// A marker among the channels of a state: a node has only assumed the list. All its records are
-/// finished. It travels and is saved like a channel. Brokers ignore it, as they do every ephemeral
-/// name.
-pub(crate) const ASSUMED: &str = "assumed#ephemeral";
-
 /// Everything that a node knows about a chapter besides its records.
 ///
 /// A state only grows, and states can be [joined](Self::join) in any order. So a late or duplicate
 /// state does no harm.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ChapterState {
-    /// The channels that get the chapter, each with its finished records. Empty until the topic has
-    /// a channel. [`BACKLOG`](grapevine_storage::BACKLOG), [`RETAINED`] and
-    /// replays may be among them.
-    pub channels: BTreeMap<ChannelName, Ranges>,
+    /// The readers of the chapter, each with its finished records. Empty until the topic has a
+    /// channel.
+    pub channels: Finished,
     /// Whether the topic was paused or had no channel at first. Finished records then stay until
     /// the chapter is forgotten or their retention ends: the sides of a partition may release them
     /// to different channels.
@@ -132,7 +126,7 @@ impl ChapterState {
     /// Whether the list of channels is lost or assumed. An absent node may know another channel, so
     /// finished records stay until the chapter is forgotten.
     pub fn may_lack_channels(&self) -> bool {
-        self.lacks_channels() || self.channels.contains_key(ASSUMED)
+        self.lacks_channels() || self.channels.contains_key(&Reader::Assumed)
     }
 
     /// Number of ranges of finished records, of all channels.
@@ -155,7 +149,7 @@ impl ChapterState {
 
     /// Whether the replicas keep finished records for the topic's retention.
     pub(crate) fn is_retained(&self) -> bool {
-        self.channels.contains_key(RETAINED)
+        self.channels.contains_key(&Reader::Retention)
     }
 
     /// Number of records from `from` up to `end` that only retention needs.
@@ -185,7 +179,7 @@ impl ChapterState {
     /// Adds the finished records from files of format 1, by the names of channels.
     pub fn join_finished(&mut self, finished: impl IntoIterator<Item = (String, Ranges)>) {
         let named = finished.into_iter();
-        let named = named.filter_map(|(name, done)| Some((ChannelName::new(name).ok()?, done)));
+        let named = named.filter_map(|(name, done)| Some((Reader::decode(&name)?, done)));
         self.join(&Self { channels: named.collect(), ..Self::default() });
     }
 
@@ -203,7 +197,7 @@ impl ChapterState {
         open.fold(end, u64::min)
     }
 
-    /// The same without the records that only [retention](RETAINED) needs.
+    /// The first record from `from` on that a reader other than the retention needs, or `end`.
     pub fn first_unfinished(&self, from: u64, end: u64) -> u64 {
         if self.is_deleted || !self.is_retained() {
             return self.first_needed(from, end);
@@ -212,7 +206,8 @@ impl ChapterState {
     }
 
     fn finished_by_readers(&self) -> impl Iterator<Item = &Ranges> {
-        self.channels.iter().filter(|(name, _)| ***name != *RETAINED).map(|(_, done)| done)
+        let readers = self.channels.iter().filter(|(reader, _)| **reader != Reader::Retention);
+        readers.map(|(_, done)| done)
     }
 
     /// Whether no channel needs a record before `end`.

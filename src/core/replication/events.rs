@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{DamagedSpan, Fingerprint, Position, PriorAttempts, Ranges, Retries, Span};
+use grapevine_storage::{
+    DamagedSpan, Fingerprint, Finished, Position, PriorAttempts, Ranges, Reader, Retries, Span,
+};
 
 use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::Subject;
@@ -250,13 +252,13 @@ pub enum Input<'a> {
     /// The caller is about to deliver a finished chapter, for replays. It then needs
     /// [`Output::StopDelivery`] as for any other: more records may come.
     DeliveryStarted(&'a Chapter),
-    /// What a channel has finished of a chapter whose primary this node is or was. A channel that
+    /// What a reader has finished of a chapter whose primary this node is or was. A reader that
     /// is new gets the chapter from here on.
     Finished {
         /// The chapter.
         chapter: &'a Chapter,
-        /// The channel.
-        channel: &'a ChannelName,
+        /// The channel, or another reader.
+        reader: &'a Reader,
         /// The finished records. Those of earlier inputs may be left out.
         done: &'a Ranges,
     },
@@ -456,7 +458,7 @@ pub enum Output {
         /// The chapter.
         chapter: Chapter,
         /// Its channels, each with its finished records.
-        channels: BTreeMap<ChannelName, Ranges>,
+        channels: Finished,
         /// See [`ChapterState::began_as_backlog`].
         began_as_backlog: bool,
         /// Earlier deliveries of unfinished messages.
@@ -476,7 +478,7 @@ pub enum Output {
         /// The chapter.
         chapter: Chapter,
         /// What is new. A new channel gets the whole chapter.
-        channels: BTreeMap<ChannelName, Ranges>,
+        channels: Finished,
     },
     /// End a chapter: the next message begins another one. Answer with [`Input::Ended`].
     End(Chapter),

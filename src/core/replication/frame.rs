@@ -4,11 +4,13 @@
 //! travels as [`StatePart`]s, and its file consists of the same parts. The order of variants and
 //! fields is the format, and must not change.
 
+use std::collections::BTreeMap;
+
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::{self, BorrowDecode, CodecError, Decode, Encode};
 use grapevine_gossip::message::FRAME_BYTES_MAX;
-use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Position, Span};
+use grapevine_protocol::TopicName;
+use grapevine_storage::{Position, Reader, Span};
 
 use crate::Capacity;
 use crate::absences::TimeAway;
@@ -386,10 +388,10 @@ impl StatePart {
         updates.is_whole = self.is_whole;
         let state = &mut updates.state;
 
-        let mut channels = std::collections::BTreeMap::new();
+        let mut channels = BTreeMap::new();
         for (name, ranges) in self.channels {
-            let name = ChannelName::new(name).map_err(|_| FrameError::Name)?;
-            channels.insert(name, ranges.into_iter().collect());
+            let reader = Reader::decode(&name).ok_or(FrameError::Name)?;
+            channels.insert(reader, ranges.into_iter().collect());
         }
         let term = self.term.into();
         let replica_nodes = self.replica_nodes.into_iter().collect();
@@ -433,7 +435,9 @@ impl Updates {
         };
         let mut parts = vec![head];
         let mut left = PART_RANGES_MAX;
-        for (name, done) in &state.channels {
+        // Files and frames have the readers in the order of their names.
+        let named = state.channels.iter().map(|(reader, done)| (reader.encode(), done));
+        for (name, done) in BTreeMap::from_iter(named) {
             let all: Vec<(u64, u64)> = done.iter().take(of_channel_max).collect();
             let mut rest = &all[..];
             loop {
@@ -444,7 +448,7 @@ impl Updates {
                 }
                 let (some, others) = rest.split_at(rest.len().min(left));
                 if let Some(part) = parts.last_mut() {
-                    part.channels.push((name.to_string(), some.to_vec()));
+                    part.channels.push((name.clone(), some.to_vec()));
                 }
                 left -= some.len();
                 rest = others;
@@ -504,7 +508,7 @@ mod tests {
     fn state(channels: usize, ranges: u64) -> ChapterState {
         let done: Ranges =
             (0..ranges).map(|i| (u64::MAX / 2 + 3 * i, u64::MAX / 2 + 3 * i + 1)).collect();
-        let name = |i| ChannelName::new(format!("{i:0>64}")).unwrap();
+        let name = |i| Reader::decode(&format!("{i:0>64}")).unwrap();
         ChapterState {
             channels: (0..channels).map(|i| (name(i), done.clone())).collect(),
             began_as_backlog: true,

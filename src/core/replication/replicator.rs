@@ -65,8 +65,8 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::{mutant, sometimes};
-use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{BACKLOG, Position, Ranges};
+use grapevine_protocol::{Moment, TopicName};
+use grapevine_storage::{Finished, Position, Ranges, Reader};
 
 use self::blocked::Unwritten;
 use self::bundles::Bundles;
@@ -83,7 +83,7 @@ use self::report::{Metrics, Unreplicated};
 use self::stream::Stream;
 use crate::absences::Absences;
 use crate::capacity::CapacityAccount;
-use crate::chapter::{ASSUMED, Chapter, ChapterState};
+use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::ClusterSettings;
 use crate::events::{Config, Input, Leaving, Member, Output};
 use crate::frame::StatusKind;
@@ -255,7 +255,7 @@ impl Replicator {
             Input::DeliveryFailed(chapter) => self.replicas[chapter].note_failed_delivery(now),
             Input::RetryDelivery(chapter) => self.retry_delivery(now, chapter),
             Input::DeliveryStarted(chapter) => self.delivery_started(chapter),
-            Input::Finished { chapter, channel, done } => self.finish(now, chapter, channel, done),
+            Input::Finished { chapter, reader, done } => self.finish(now, chapter, reader, done),
             Input::Attempts { chapter, channel, prior_attempts } => {
                 self.add_attempts(chapter, channel, prior_attempts)
             }
@@ -435,11 +435,11 @@ impl Replicator {
         self.replicas.insert(chapter, replica);
     }
 
-    fn finish(&mut self, now: Moment, chapter: &Chapter, channel: &ChannelName, done: &Ranges) {
+    fn finish(&mut self, now: Moment, chapter: &Chapter, reader: &Reader, done: &Ranges) {
         let replica = &self.replicas[chapter];
-        let mut channels = BTreeMap::from([(channel.clone(), done.clone())]);
+        let mut channels = Finished::from([(reader.clone(), done.clone())]);
         if replica.state().lacks_channels() {
-            channels.extend(ChannelName::new(ASSUMED).map(|name| (name, Ranges::all())));
+            channels.insert(Reader::Assumed, Ranges::all());
         }
         self.apply_updates(
             now,
@@ -476,8 +476,7 @@ impl Replicator {
                 None,
             );
         } else {
-            let backlog =
-                ChannelName::new(BACKLOG).ok().filter(|_| replica.state().channels.is_empty());
+            let backlog = replica.state().channels.is_empty().then_some(Reader::Backlog);
             let names = replica.state().channels.keys().cloned().chain(backlog);
             let channels = names.map(|name| (name, Ranges::below(replica.end().seq))).collect();
             self.apply_updates(

@@ -135,7 +135,7 @@ impl SalvageJob {
 
     /// The job that copies all records of a chapter into `new`, for all channels that still exist.
     pub(crate) fn for_diverged(chapter: Chapter, mut state: ChapterState, new: Chapter) -> Self {
-        state.channels.retain(|name, _| !name.is_ephemeral());
+        state.channels.retain(|reader, _| reader.channel().is_some());
         let is_deleted = |done: &Ranges| *done == Ranges::all();
         for done in state.channels.values_mut().filter(|done| !is_deleted(done)) {
             *done = Ranges::new();

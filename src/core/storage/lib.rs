@@ -23,6 +23,7 @@
 //! | `rewrite` | [`Rewrite`]: writing again what a failed sync may have lost |
 //! | `run` | records in memory, and reading them |
 //! | `ranges` | [`Ranges`]: sets of records that are finished |
+//! | `reader` | [`Reader`]: the channels, replays and others that finish a chapter's records |
 //! | `tail`, `blocks` | what is kept in memory: the recent tail, and read-ahead of older data |
 //! | `budget` | [`CacheBudget`]: the node-wide limit on both |
 //! | `log_id` | [`LogId`], [`ChapterName`]: the logs of one topic |
@@ -86,6 +87,7 @@ mod message;
 mod open_files;
 mod preallocation;
 mod ranges;
+mod reader;
 mod record;
 mod recovery;
 mod reserve;
@@ -129,11 +131,12 @@ pub use id_files::{IdFiles, IdLine};
 pub use journal::{JOURNAL_FILE, Journal, TopicFiles};
 pub use lock::{Lock, LockGuard};
 pub use log::{Gap, Log, Scrub, Scrubbed, Synced, Syncing};
-pub use log_id::{BACKLOG, ChapterName, LogId, RETAINED};
+pub use log_id::{ChapterName, LogId};
 pub use memory_disk::{MemoryDisk, MemoryHandle};
 pub use message::StoredMessage;
 pub use open_files::{OpenFiles, lacks_handles};
 pub use ranges::Ranges;
+pub use reader::{Finished, Reader, ReplayMark};
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;
 pub use record::{Fingerprint, MessageKeys, ORIGIN_BYTES_MAX, Position, Record};
 pub use recovery::{Damage, Recovery};

@@ -49,12 +49,3 @@ impl fmt::Display for ChapterName {
         write!(f, "{:016x}-{}-{}", self.writer, self.epoch, self.number)
     }
 }
-
-/// The channel that stands for a topic's backlog in the state of a chapter. It has finished the
-/// records that the topic has released or dropped. No real channel can have this name there, since
-/// ephemeral ones are not listed.
-pub const BACKLOG: &str = "backlog#ephemeral";
-
-/// The channel that stands for a topic's retention there. It has finished the records that need not
-/// be retained any more. So retained messages get replicas and move, as unfinished ones do.
-pub const RETAINED: &str = "retained#ephemeral";

@@ -10,6 +10,7 @@ mod records;
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_replication::Chapter;
+use grapevine_storage::Reader;
 
 pub(crate) use self::chapters::{are_in_order, are_whole, is_one_message_each};
 pub(crate) use self::records::{
@@ -263,7 +264,7 @@ impl ReplicaLedger {
         let (chapter, seq) = &message.places[0];
         let what = format!("chapter={chapter} record={seq} channel={name}");
         let has = |done: &FinishedRanges, seq: u64| {
-            done.get(&name).is_some_and(|done| done.contains(seq))
+            done.get(&Reader::of(&name)).is_some_and(|done| done.contains(seq))
         };
         let is_known_finished =
             |(of, seq): &(Chapter, u64)| known_finished(of).is_some_and(|done| has(&done, *seq));

@@ -4,14 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use grapevine_hooks::mutant;
-use grapevine_protocol::ChannelName;
 use grapevine_replication::Chapter;
-use grapevine_storage::Ranges;
+use grapevine_storage::Finished;
 
 use super::forwarding::Hop;
 
 /// The finished messages of each channel.
-pub(crate) type FinishedRanges = BTreeMap<ChannelName, Ranges>;
+pub(crate) type FinishedRanges = Finished;
 
 /// A frame on its way.
 #[derive(Debug)]

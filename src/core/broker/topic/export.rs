@@ -10,10 +10,7 @@
 use std::io;
 use std::ops::Range;
 
-use grapevine_protocol::ChannelName;
-use grapevine_storage::{
-    Batch, ChapterName, Disk, LogId, Position, RETAINED, Ranges, SavedChapter,
-};
+use grapevine_storage::{Batch, ChapterName, Disk, LogId, Position, Ranges, Reader, SavedChapter};
 
 use crate::chapters::Purpose;
 use crate::export::{Export, ExportSize, LargeFile, Messages, PendingCopy, RangeCopy, Share};
@@ -248,7 +245,7 @@ impl<D: Disk> Topic<D> {
                 Messages::Backlog(_) => Share::default(),
                 Messages::Retained(copy) => copy.whole_share_of(channel),
             };
-            known.channels.insert(name.clone(), finished);
+            known.channels.insert(Reader::of(name), finished);
             if !prior_attempts.is_empty() {
                 known.prior_attempts.insert(name.clone(), prior_attempts);
             }
@@ -259,7 +256,7 @@ impl<D: Disk> Topic<D> {
             Messages::Retained(_) => true,
         };
         if is_retained && self.retains_in_chapters() {
-            known.channels.extend(ChannelName::new(RETAINED).map(|name| (name, Ranges::new())));
+            known.channels.insert(Reader::Retention, Ranges::new());
         }
         Some(known)
     }

@@ -10,7 +10,7 @@ use std::ops::{ControlFlow, Range};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, ChapterName, Disk, Found, Log, LogId, Position, PriorAttempts, RETAINED, Ranges,
+    ChapterName, Disk, Finished, Found, Log, LogId, Position, PriorAttempts, Ranges, Reader,
     SavedChapter, SavedCursor, SavedMessage,
 };
 
@@ -26,8 +26,8 @@ use crate::topic_log::{DeferredPublish, TopicLog};
 /// What the replicas know about a chapter.
 #[derive(Clone, Debug, Default)]
 pub struct KnownChapter {
-    /// The listed channels, and what each has finished.
-    pub channels: BTreeMap<ChannelName, Ranges>,
+    /// The listed channels and the other readers, and what each has finished.
+    pub channels: Finished,
     /// See [`NewChapter::began_as_backlog`](crate::NewChapter::began_as_backlog).
     pub began_as_backlog: bool,
     /// Earlier deliveries of unfinished messages.
@@ -37,9 +37,14 @@ pub struct KnownChapter {
 impl KnownChapter {
     /// Describes a chapter that `channels` have finished. Its backlog counts as released too,
     /// perhaps by another node, so that the first channel of this node does not get it again.
-    pub fn finished(mut channels: BTreeMap<ChannelName, Ranges>) -> Self {
-        channels.extend(ChannelName::new(BACKLOG).map(|backlog| (backlog, Ranges::all())));
+    pub fn finished(mut channels: Finished) -> Self {
+        channels.insert(Reader::Backlog, Ranges::all());
         Self { channels, ..Self::default() }
+    }
+
+    /// The listed channels, and what each has finished.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = (&ChannelName, &Ranges)> {
+        self.channels.iter().filter_map(|(reader, done)| Some((reader.channel()?, done)))
     }
 
     /// Whether the list of channels is lost. A chapter that really began without a channel would
@@ -51,7 +56,7 @@ impl KnownChapter {
     /// For a chapter that began as a backlog, the first record that its last primary had not
     /// released.
     pub fn backlog_from(&self) -> u64 {
-        match self.channels.get(BACKLOG) {
+        match self.channels.get(&Reader::Backlog) {
             Some(high_watermark) => high_watermark.first_missing(0),
             // States of older builds lack this. They released a chapter as a whole.
             None if self.channels.values().any(|done| !done.is_empty()) => u64::MAX,
@@ -95,7 +100,7 @@ impl<D: Disk> Searched<D> {
         known: &KnownChapter,
         now: Now,
     ) -> io::Result<Self> {
-        let readers = known.channels.iter().filter(|(name, _)| ***name != *RETAINED);
+        let readers = known.channels.iter().filter(|(reader, _)| **reader != Reader::Retention);
         let firsts = readers.map(|(_, done)| done.first_missing(0));
         let mut wanted = Vec::from_iter(firsts.chain([known.backlog_from()]));
         wanted.sort_unstable_by(|a, b| b.cmp(a));
@@ -204,7 +209,7 @@ impl<D: Disk> Topic<D> {
     pub fn forget_replayed_positions(&mut self, name: ChapterName, known: &KnownChapter) {
         let Some(id) = self.chapters.inactive_id(name) else { return };
         for (name, channel) in &mut self.channels {
-            if !crate::replay_marks(&known.channels, name).is_empty() {
+            if !crate::replay_marks::replays_of(&known.channels, name).is_empty() {
                 channel.set_inactive(id, None);
             }
         }
@@ -277,7 +282,7 @@ impl<D: Disk> Topic<D> {
         }
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
         let durable = Vec::from_iter(durable.cloned());
-        known.channels.extend(durable.iter().map(|name| (name.clone(), Ranges::new())));
+        known.channels.extend(durable.iter().map(|name| (Reader::of(name), Ranges::new())));
         // If the journal has the chapter, it also knows what a pause holds back.
         known.began_as_backlog = durable.is_empty() || self.is_paused && saved.is_none();
         durable
@@ -299,8 +304,7 @@ impl<D: Disk> Topic<D> {
             return self.limits.policies().has_limits(&self.name).then(Position::default);
         };
         let saved_end = |channel: &crate::Channel| Some(channel.inactive(id)?.cursor.known_end);
-        let listed = known.channels.iter();
-        let listed = listed.filter(|(name, done)| !name.is_ephemeral() && **done != Ranges::all());
+        let listed = known.listed().filter(|(_, done)| **done != Ranges::all());
         let of_listed = listed.map(|(name, _)| self.channels.get(name).and_then(saved_end));
         let ends = of_listed.map(Option::unwrap_or_default);
         let ends = ends.chain(self.channels.values().filter_map(saved_end));
@@ -390,7 +394,7 @@ fn backlog_from(
     reported: Position,
 ) -> Option<Position> {
     match saved.and_then(|saved| saved.backlog_from) {
-        Some(own) if known.channels.contains_key(BACKLOG) => Some(reported.max(own)),
+        Some(own) if known.channels.contains_key(&Reader::Backlog) => Some(reported.max(own)),
         Some(own) => Some(own),
         None => known.began_as_backlog.then_some(reported),
     }
@@ -400,18 +404,19 @@ fn backlog_from(
 /// if it can have one.
 fn chapter_info(
     name: ChapterName,
-    KnownChapter { channels, mut prior_attempts, .. }: KnownChapter,
+    mut known: KnownChapter,
     saved: Option<SavedChapter>,
     high_watermark: Option<u64>,
     end: u64,
 ) -> ChapterInfo {
-    let durable = channels.iter().filter(|(name, _)| !name.is_ephemeral());
-    let listed = durable.map(|(name, finished)| {
+    let mut prior_attempts = std::mem::take(&mut known.prior_attempts);
+    let listed = known.listed().map(|(name, finished)| {
         let prior_attempts = prior_attempts.remove(name).unwrap_or_default();
         (name.clone(), ListedChannel { finished: finished.clone(), prior_attempts })
     });
     let mut chapter = ChapterInfo::found(name, listed.collect(), high_watermark.is_some());
-    chapter.adopt_history(&channels);
+    chapter.adopt_retained(&known.channels);
+
     let saved = saved.unwrap_or_default();
     if saved.is_local_only && !chapter.has_listed() && !chapter.is_retained() {
         chapter.role = Role::LocalOnly;

@@ -80,8 +80,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use grapevine_protocol::ChannelName;
-    use grapevine_storage::{ChapterName, MemoryDisk, Ranges};
+    use grapevine_storage::{ChapterName, MemoryDisk, Ranges, Reader};
 
     use super::*;
     use crate::edge_tests::{
@@ -125,7 +124,7 @@ mod tests {
         let disk = MemoryDisk::default();
         publish(&mut topic_named("t", &disk, 100), numbers);
         let has_channel = !topic.channels.is_empty();
-        let listed = has_channel.then(|| (ChannelName::new("c").expect("valid"), Ranges::new()));
+        let listed = has_channel.then(|| (Reader::decode("c").expect("valid"), Ranges::new()));
         let channels = BTreeMap::from_iter(listed);
         let known = KnownChapter { channels, began_as_backlog: !has_channel, ..Default::default() };
         let name = ChapterName { number: numbers[0], ..ChapterName::default() };

@@ -3,12 +3,10 @@
 //! A channel waits at a damaged record. If no reachable node has the record, the channel skips it
 //! but does not report it as finished. A later repair can then still give it to the channel.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_protocol::ChannelName;
-use grapevine_storage::{ChapterName, Disk, Log, LogId, Ranges, Span};
+use grapevine_storage::{ChapterName, Disk, Finished, Log, LogId, Reader, Span};
 
 use crate::in_flight::PendingMessage;
 use crate::topic_log::DeferredPublish;
@@ -36,7 +34,7 @@ impl<D: Disk> Topic<D> {
         name: ChapterName,
         span: Span,
         bytes: &[u8],
-        finished: &BTreeMap<ChannelName, Ranges>,
+        finished: &Finished,
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<Vec<Span>> {
@@ -66,7 +64,7 @@ impl<D: Disk> Topic<D> {
             }
         }
         for (name, channel) in &mut self.channels {
-            if let Some(finished) = finished.get(name) {
+            if let Some(finished) = finished.get(&Reader::Channel(name.clone())) {
                 channel.take_repaired(id, &messages, finished, now, wakes);
                 self.next_due = self.next_due.min(channel.next_due());
             }

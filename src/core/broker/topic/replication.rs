@@ -22,13 +22,13 @@
 //!   replays and retention may need it longer (`unneeded_chapters`).
 //! - K8: A chapter whose list of channels is lost goes to all durable channels (`assume_channels`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    Attempt, Batch, ChapterName, DamagedSpan, Disk, Log, LogId, Position, PriorAttempts, Ranges,
-    Span,
+    Attempt, Batch, ChapterName, DamagedSpan, Disk, Finished, Log, LogId, Position, PriorAttempts,
+    Ranges, Reader, Span,
 };
 
 use crate::chapter::{ChapterInfo, Role};
@@ -262,7 +262,7 @@ impl<D: Disk> Topic<D> {
     pub fn apply_remote_progress(
         &mut self,
         name: ChapterName,
-        finished: &BTreeMap<ChannelName, Ranges>,
+        finished: &Finished,
         now: Now,
         wakes: &mut Wakes,
     ) -> Vec<ChannelName> {
@@ -273,11 +273,18 @@ impl<D: Disk> Topic<D> {
         // has ended. The old records are then finished, but their messages are not.
         let compacting = self.moves.seqs_of_last(id);
         if let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) {
-            for (name, done) in finished.iter().filter(|(name, _)| name.is_ephemeral()) {
-                chapter.apply_remote_history(name, done);
+            for (reader, done) in finished {
+                match reader {
+                    Reader::Retention => chapter.apply_remote_retention(done),
+                    Reader::Replay(_) => chapter.apply_remote_replay(reader),
+                    Reader::Channel(_) | Reader::Backlog | Reader::Assumed | Reader::Unknown(_) => {
+                    }
+                }
             }
         }
-        for (name, done) in finished.iter().filter(|(name, _)| !name.is_ephemeral()) {
+
+        for (reader, done) in finished {
+            let Reader::Channel(name) = reader else { continue };
             let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) else {
                 break;
             };
@@ -428,9 +435,9 @@ impl<D: Disk> Topic<D> {
 pub struct ChapterUpdates {
     /// Where the log ends, if the chapter has ended.
     pub ended: Option<Position>,
-    /// The channels that get the chapter, and the records that they have finished. New channels
+    /// The readers of the chapter, and the records that they have finished. New readers
     /// come first, so that the chapter never seems finished while one of them needs it.
-    pub finished: Vec<(ChannelName, Ranges)>,
+    pub finished: Vec<(Reader, Ranges)>,
     /// New deliveries and delays of unfinished messages.
     pub attempts: Vec<(ChannelName, PriorAttempts)>,
     /// Whether some of this is recorded only in the chapter's state, which must then be saved at

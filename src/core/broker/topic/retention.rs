@@ -1,11 +1,12 @@
 //! Retention keeps finished messages for a time, so that channels can replay them.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{ChapterName, Disk, LogId, Position, RETAINED, Ranges, SegmentInfo};
+use grapevine_protocol::Moment;
+use grapevine_storage::{
+    ChapterName, Disk, Finished, LogId, Position, Ranges, Reader, SegmentInfo,
+};
 
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::Now;
@@ -116,13 +117,12 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The entries of a new state for such a chapter. Its channels have finished all records.
-    pub fn entries_of_history(&self, name: ChapterName) -> Option<BTreeMap<ChannelName, Ranges>> {
+    pub fn entries_of_history(&self, name: ChapterName) -> Option<Finished> {
         let log = self.logs.get(self.logs.id_of(name)?)?;
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
         let finished = Ranges::below(log.records.end().seq);
-        let mut entries = BTreeMap::from_iter(durable.map(|it| (it.clone(), finished.clone())));
-        let retained = ChannelName::new(RETAINED).expect("the name is valid");
-        entries.insert(retained, Ranges::below(log.records.start().seq));
+        let mut entries = Finished::from_iter(durable.map(|it| (Reader::of(it), finished.clone())));
+        entries.insert(Reader::Retention, Ranges::below(log.records.start().seq));
         (log.role() == Some(Role::LocalOnly)).then_some(entries)
     }
 

@@ -1,6 +1,6 @@
 //! Cases with chapters that another node wrote.
 
-use grapevine_storage::{ChapterName, MemoryDisk, Position, RETAINED, Ranges};
+use grapevine_storage::{ChapterName, MemoryDisk, Position, Ranges, Reader};
 
 use super::*;
 use crate::Gate;
@@ -54,7 +54,7 @@ fn send(from: &Twin, to: &Twin) {
 fn what_was_finished_elsewhere_does_not_come() {
     let mut successor = successor_of(&mut with_messages(10));
     assert_eq!(numbers(&successor.pull("c", 3)), [0, 1, 2]);
-    let done = [(ChannelName::new("c").expect("valid"), Ranges::from_iter([(2, 5), (8, 9)]))];
+    let done = [(Reader::decode("c").expect("valid"), Ranges::from_iter([(2, 5), (8, 9)]))];
     successor.node.lock().apply_remote_progress(
         first_chapter(&successor).0,
         &done.into(),
@@ -77,7 +77,7 @@ fn a_replay_at_a_home_begins_where_the_next_home_could_continue_it() {
     home.take(Step::Finish { channel: "c", pick: 0, count: 10 });
 
     // An earlier home was short of disk space, and has given up the first four.
-    let retained = [(ChannelName::new(RETAINED).expect("valid"), Ranges::below(4))];
+    let retained = [(Reader::Retention, Ranges::below(4))];
     let chapter = first_chapter(&home).0;
     let mut core = home.node.lock();
     let wakes = &mut Wakes::default();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
     Batch, CacheBudget, ChapterName, LockGuard, Log, LogOptions, MemoryDisk, Mode, Position,
-    Ranges, TopicFiles,
+    Ranges, Reader, TopicFiles,
 };
 
 use crate::edge_tests::{Owner, settings};
@@ -50,7 +50,7 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
 
     fn begin(&mut self, new: &NewChapter) -> Result<(ChapterName, Log<MemoryDisk>), PublishError> {
         self.last.number += 1;
-        let channels = new.listed.iter().map(|name| (name.clone(), Ranges::new())).collect();
+        let channels = new.listed.iter().map(|name| (Reader::of(name), Ranges::new())).collect();
         let known = KnownChapter {
             channels,
             began_as_backlog: new.began_as_backlog,
@@ -65,7 +65,7 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
         // Replication refuses the channel in one log of three.
         let is_listed = !chapter.number.is_multiple_of(3);
         let known = &mut self.chapters.get_mut(&chapter).expect("it has begun").known;
-        known.channels.extend(is_listed.then(|| (channel.clone(), Ranges::below(first))));
+        known.channels.extend(is_listed.then(|| (Reader::of(channel), Ranges::below(first))));
         is_listed
     }
 

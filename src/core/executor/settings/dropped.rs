@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::TopicName;
 use grapevine_replication::Chapter;
+use grapevine_storage::Reader;
 
-/// For each chapter and channel, the number of records at the beginning that are dropped.
+/// For each chapter and reader, the number of records at the beginning that are dropped.
 #[derive(Debug, Default)]
 pub(super) struct DroppedRecords {
-    ends: BTreeMap<Chapter, BTreeMap<ChannelName, u64>>,
+    ends: BTreeMap<Chapter, BTreeMap<Reader, u64>>,
     is_unsaved: bool,
 }
 
@@ -18,8 +19,8 @@ impl DroppedRecords {
     /// cannot be read are delivered.
     pub(super) fn parse(text: &str) -> Self {
         let mut dropped = Self::default();
-        for (chapter, channel, end) in text.lines().filter_map(parse_line) {
-            dropped.ends.entry(chapter).or_default().insert(channel, end);
+        for (chapter, reader, end) in text.lines().filter_map(parse_line) {
+            dropped.ends.entry(chapter).or_default().insert(reader, end);
         }
         dropped
     }
@@ -29,8 +30,8 @@ impl DroppedRecords {
         Self { ends: BTreeMap::new(), is_unsaved: true }
     }
 
-    pub(super) fn note(&mut self, chapter: &Chapter, channel: ChannelName, end: u64) {
-        let known = self.ends.entry(chapter.clone()).or_default().entry(channel).or_default();
+    pub(super) fn note(&mut self, chapter: &Chapter, reader: Reader, end: u64) {
+        let known = self.ends.entry(chapter.clone()).or_default().entry(reader).or_default();
         *known = end.max(*known);
         self.is_unsaved = true;
     }
@@ -39,32 +40,33 @@ impl DroppedRecords {
         self.ends.keys().cloned().collect()
     }
 
-    pub(super) fn take(&mut self, chapter: &Chapter) -> Option<BTreeMap<ChannelName, u64>> {
+    pub(super) fn take(&mut self, chapter: &Chapter) -> Option<BTreeMap<Reader, u64>> {
         let ends = self.ends.remove(chapter)?;
         self.is_unsaved = true;
         Some(ends)
     }
 
     /// The text of the file, if it has changed. Each line has a topic, the folder of a chapter, a
-    /// channel and a number of records.
+    /// reader and a number of records.
     pub(super) fn take_unsaved(&mut self) -> Option<String> {
         if !std::mem::take(&mut self.is_unsaved) {
             return None;
         }
         let mut text = String::new();
         for (chapter, ends) in &self.ends {
-            for (channel, end) in ends {
-                text += &format!("{} {} {channel} {end}\n", chapter.topic, chapter.folder());
+            let named = ends.iter().map(|(reader, end)| (reader.encode(), end));
+            for (reader, end) in BTreeMap::from_iter(named) {
+                text += &format!("{} {} {reader} {end}\n", chapter.topic, chapter.folder());
             }
         }
         Some(text)
     }
 }
 
-fn parse_line(line: &str) -> Option<(Chapter, ChannelName, u64)> {
-    let [topic, folder, channel, end] = *line.split(' ').collect::<Vec<_>>() else { return None };
+fn parse_line(line: &str) -> Option<(Chapter, Reader, u64)> {
+    let [topic, folder, reader, end] = *line.split(' ').collect::<Vec<_>>() else { return None };
     let chapter = Chapter::in_folder(&TopicName::new(topic).ok()?, folder)?;
-    Some((chapter, ChannelName::new(channel).ok()?, end.parse().ok()?))
+    Some((chapter, Reader::decode(reader)?, end.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -76,8 +78,8 @@ mod tests {
         let line = "t 00000000000000a1-7-3 c 5\n";
         let mut dropped = DroppedRecords::parse(&format!("{line}t a1-7-3 c 9\nt c\n"));
         assert_eq!(dropped.take_unsaved(), None);
-        let (chapter, channel, _) = parse_line(line.trim()).unwrap();
-        dropped.note(&chapter, channel, 4);
+        let (chapter, reader, _) = parse_line(line.trim()).unwrap();
+        dropped.note(&chapter, reader, 4);
         assert_eq!(dropped.take_unsaved().as_deref(), Some(line));
         dropped.take(&chapter);
         assert_eq!(dropped.take_unsaved().as_deref(), Some(""));

@@ -10,7 +10,7 @@ use grapevine_broker::{ChannelStats, Now, Topic, Wakes};
 use grapevine_hooks::sometimes;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Aspect, Chapter, Entry, Queue};
-use grapevine_storage::Disk;
+use grapevine_storage::{Disk, Reader};
 use tracing::{info, warn};
 
 use super::cutoff::Cutoff;
@@ -157,7 +157,7 @@ impl<H: Host> Executor<'_, H> {
         let is_in_replicas = replicator.chapter_names(queue.topic()).iter().any(|chapter| {
             self.is_responsible_for(&replicator, chapter)
                 && !replicator.is_finished(chapter)
-                && replicator.has_messages_for(chapter, channel)
+                && replicator.has_messages_for(chapter, &Reader::Channel(channel.clone()))
         });
         !replicator.settings().is_deleted(&queue.with_channel(channel))
             || !stats.consumers.is_empty()

@@ -7,14 +7,13 @@
 
 use std::io;
 
-use grapevine_broker::{KnownChapter, Role as LogRole, replay_marks};
+use grapevine_broker::{KnownChapter, Role as LogRole};
 use grapevine_hooks::mutant;
-use grapevine_protocol::ChannelName;
 use grapevine_replication::{
     Aspect, Chapter, ChapterState, ClusterSettings, Entry, Input, PauseScope, Queue, Replicator,
     Role,
 };
-use grapevine_storage::{BACKLOG, Log, RETAINED, Ranges, SmallFile, Span};
+use grapevine_storage::{Log, Ranges, Reader, SmallFile, Span};
 use tracing::warn;
 
 use super::cutoff::Cutoff;
@@ -49,8 +48,9 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// The same for records that are about to join a chapter which this node delivers. They come
-    /// from behind a gap or from a replica that was away, and must not bring a queue back.
+    /// Applies the requests of the past to records that are about to join a chapter which this node
+    /// delivers. They come from behind a gap or from a replica that was away, and must not bring a
+    /// queue back.
     pub(crate) fn drop_in_arriving(self, chapter: &Chapter, span: Span, bytes: &[u8]) {
         let replicator = self.host().replicator();
         let Some((state, Role::Primary)) = replicator.state(chapter) else { return };
@@ -80,7 +80,7 @@ impl<H: Host> Executor<'_, H> {
         self,
         chapter: &Chapter,
         state: &ChapterState,
-    ) -> Vec<(Vec<(ChannelName, u64)>, Cutoff)> {
+    ) -> Vec<(Vec<(Reader, u64)>, Cutoff)> {
         let replicator = self.host().replicator();
         let settings = replicator.settings();
         let topic = Queue::new(chapter.topic.clone(), None);
@@ -94,7 +94,7 @@ impl<H: Host> Executor<'_, H> {
         followed.map(|(_, channels, cutoff)| (channels, cutoff)).collect()
     }
 
-    fn note_dropped(self, chapter: &Chapter, channels: Vec<(ChannelName, u64)>, cutoff: Cutoff) {
+    fn note_dropped(self, chapter: &Chapter, channels: Vec<(Reader, u64)>, cutoff: Cutoff) {
         if channels.is_empty() {
             return;
         }
@@ -167,13 +167,18 @@ impl<H: Host> Executor<'_, H> {
     fn finish_dropped(self, chapter: &Chapter) -> bool {
         let dropped = self.state().settings().dropped.lock().take(chapter);
         let Some(dropped) = dropped else { return false };
-        if let Some(end) = dropped.get(BACKLOG) {
+        if let Some(end) = dropped.get(&Reader::Backlog) {
             self.finish_backlog(chapter, *end);
         }
         let entries = self.host().replicator().finished(chapter).cloned().unwrap_or_default();
-        for (name, end) in &dropped {
-            for channel in replay_marks(&entries, name).iter().chain([name]) {
-                self.submit(Input::Finished { chapter, channel, done: &Ranges::below(*end) });
+        for (reader, end) in &dropped {
+            let done = &Ranges::below(*end);
+            let replays = entries.keys().filter(|other| match (reader, other) {
+                (Reader::Channel(channel), Reader::Replay(mark)) => mark.is_of(channel),
+                _ => false,
+            });
+            for reader in replays.chain([reader]) {
+                self.submit(Input::Finished { chapter, reader, done });
             }
         }
         self.submit(Input::MustSave(chapter));
@@ -189,8 +194,8 @@ impl<H: Host> Executor<'_, H> {
         let released = released_records(state);
         drop(replicator);
         let done = Ranges::below(end).without(&Ranges::below(released));
-        for channel in &channels {
-            self.submit(Input::Finished { chapter, channel, done: &done });
+        for reader in &channels {
+            self.submit(Input::Finished { chapter, reader, done: &done });
         }
     }
 
@@ -229,9 +234,9 @@ fn covered_channels(
     state: &ChapterState,
     queue: &Queue,
     aspect: Aspect,
-) -> Vec<(ChannelName, u64)> {
+) -> Vec<(Reader, u64)> {
     let topic = queue.whole_topic();
-    let backlog = ChannelName::new(BACKLOG).ok().filter(|_| state.began_as_backlog);
+    let backlog = state.began_as_backlog.then_some(Reader::Backlog);
     let Some(channel) = queue.channel() else {
         let mut channels = listed_channels(state);
         if aspect == Aspect::Emptying && !channels.is_empty() {
@@ -241,28 +246,29 @@ fn covered_channels(
             }
             channels.clear();
         }
-        if aspect == Aspect::Deletion {
-            channels.extend(state.channels.get_key_value(RETAINED).map(|(name, _)| name.clone()));
+        if aspect == Aspect::Deletion && state.channels.contains_key(&Reader::Retention) {
+            channels.push(Reader::Retention);
         }
         return channels.into_iter().chain(backlog).map(|name| (name, u64::MAX)).collect();
     };
-    if !listed_channels(state).contains(channel) {
+
+    let channel = Reader::of(channel);
+    if !state.channels.contains_key(&channel) {
         return Vec::new();
     }
     if !state.began_as_backlog {
-        return vec![(channel.clone(), u64::MAX)];
+        return vec![(channel, u64::MAX)];
     }
     let at = |queue: &Queue, aspect| settings.get(&queue.subject(aspect)).map_or(0, Entry::at);
     let requested_at = at(queue, aspect);
     if at(&topic, Aspect::Pause).max(at(&topic, Aspect::NodePause)) >= requested_at {
         return Vec::new();
     }
-    vec![(channel.clone(), released_records(state))]
+    vec![(channel, released_records(state))]
 }
 
-fn listed_channels(state: &ChapterState) -> Vec<ChannelName> {
-    let is_durable = |name: &&ChannelName| !name.is_ephemeral() && ***name != *BACKLOG;
-    state.channels.keys().filter(is_durable).cloned().collect()
+fn listed_channels(state: &ChapterState) -> Vec<Reader> {
+    state.channels.keys().filter(|reader| reader.channel().is_some()).cloned().collect()
 }
 
 /// How many records of a chapter that began as backlog its primary has given to the channels.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Attempt, Position, PriorAttempts, Ranges, Span};
+use grapevine_storage::{Attempt, Position, PriorAttempts, Ranges, Reader, Span};
 
 use super::replicate::RateLimiter;
 use crate::frame::{Frame, Payload, StatusKind, Updates};
@@ -255,7 +255,7 @@ fn a_stale_replica_is_delivered_only_if_an_operator_says_so() {
     let chapter = Chapter { topic, writer: REPLICA, epoch: 1, number: 1 };
     let mut state = ChapterState { factor: 2, ..ChapterState::default() };
     state.term.primary = REPLICA;
-    state.channels.insert(ChannelName::new("c").unwrap(), Ranges::new());
+    state.channels.insert(Reader::decode("c").unwrap(), Ranges::new());
     let found = Input::Found { chapter, state, end: cursor(3), is_stale: true };
     core.handle(NOW, found);
     core.handle(NOW, Input::Members(Vec::new()));
@@ -278,7 +278,7 @@ fn a_writer_does_not_deliver_what_it_has_handed_over_without_replicas_before_its
         let chapter = Chapter { topic, writer: WRITER, epoch: 1, number: 1 };
         let term = Term { number: 1, primary: REPLICA, epoch: 1 };
         let mut state = ChapterState { factor, term, ..ChapterState::default() };
-        state.channels.insert(ChannelName::new("c").unwrap(), Ranges::new());
+        state.channels.insert(Reader::decode("c").unwrap(), Ranges::new());
         core.handle(NOW, Input::Found { chapter, state, end: cursor(3), is_stale: false });
         core.handle(NOW, Input::Members(Vec::new()));
         let delivers = |core: &mut Replicator, second: u64| {
@@ -358,7 +358,7 @@ fn finish(core: &mut Replicator, chapter: &Chapter, records: std::ops::Range<u64
     let channel = ChannelName::new("c").unwrap();
     let mut done = Ranges::new();
     done.insert(records.start, records.end);
-    core.handle(NOW, Input::Finished { chapter, channel: &channel, done: &done });
+    core.handle(NOW, Input::Finished { chapter, reader: &Reader::of(&channel), done: &done });
 }
 
 #[test]
@@ -604,7 +604,7 @@ fn a_replica_syncs_a_new_channel_before_it_writes_later_records() {
     else {
         panic!("the state comes first");
     };
-    assert_eq!(ChapterState::decode(&state).unwrap().channels[&new], Ranges::below(2));
+    assert_eq!(ChapterState::decode(&state).unwrap().channels[&Reader::of(&new)], Ranges::below(2));
     assert_eq!(pair.writes_of_replica(), [(2, 2, 3)]);
 }
 
@@ -614,8 +614,10 @@ fn a_finished_record_is_durable_without_replicas() {
     pair.append(3);
     let channel = ChannelName::new("c").unwrap();
     let done = Ranges::below(1);
-    pair.writer
-        .handle(NOW, Input::Finished { chapter: &pair.chapter, channel: &channel, done: &done });
+    pair.writer.handle(
+        NOW,
+        Input::Finished { chapter: &pair.chapter, reader: &Reader::of(&channel), done: &done },
+    );
     assert!(pair.writer.is_durable(&pair.chapter, 0..1, 2));
     assert!(!pair.writer.is_durable(&pair.chapter, 1..2, 2));
     assert!(!pair.writer.is_durable(&pair.chapter, 0..3, 2));
@@ -628,7 +630,7 @@ fn suspects_a_snapshot(term: u32, replica_end: u64, finished_end: u64) -> bool {
     pair.append(60); // the replica writes none of these
     let primary = if term == 0 { WRITER } else { REPLICA };
     let state = ChapterState {
-        channels: [(ChannelName::new("c").unwrap(), Ranges::below(finished_end))].into(),
+        channels: [(Reader::decode("c").unwrap(), Ranges::below(finished_end))].into(),
         term: Term { number: term, primary, epoch: 1 },
         ..ChapterState::default()
     };

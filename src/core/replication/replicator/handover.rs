@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::{mutant, sometimes};
-use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_protocol::{Moment, TopicName};
+use grapevine_storage::Reader;
 
 use super::Replicator;
 use super::capacities::As;
@@ -101,10 +102,10 @@ impl Replicator {
         expected.map(|(chapter, _)| chapter.clone()).collect()
     }
 
-    /// Whether a chapter has unfinished messages for a channel.
-    pub fn has_messages_for(&self, chapter: &Chapter, channel: &ChannelName) -> bool {
+    /// Whether a chapter has unfinished messages for a channel or a replay.
+    pub fn has_messages_for(&self, chapter: &Chapter, reader: &Reader) -> bool {
         self.replicas.get(chapter).is_some_and(|replica| {
-            match replica.state().channels.get(channel) {
+            match replica.state().channels.get(reader) {
                 Some(done) => done.first_missing(0) < replica.end().seq,
                 None => replica.state().began_as_backlog,
             }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Position, Ranges};
+use grapevine_storage::{Position, Ranges, Reader};
 
 use super::Replicator;
 use super::ending::Occasion;
@@ -96,7 +96,7 @@ impl Replicator {
         });
         in_sync.truncate(others);
         let state = ChapterState {
-            channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
+            channels: channels.iter().map(|channel| (Reader::of(channel), Ranges::new())).collect(),
             began_as_backlog,
             replica_nodes: in_sync.iter().copied().chain([self.me]).collect(),
             term: Term { number: 0, primary: self.me, epoch },
@@ -133,13 +133,13 @@ impl Replicator {
     ) -> bool {
         let is_open = |replica: &&mut Replica| replica.is_open() && replica.is_primary();
         let Some(replica) = self.replicas.get_mut(of).filter(is_open) else { return false };
-        if replica.state().channels.contains_key(channel) {
+        if replica.state().channels.contains_key(&Reader::of(channel)) {
             return false;
         }
         self.active.insert(of);
         // This replica counts again when its file has the channel.
         replica.state_file_mut().set_on_disk(false);
-        let channels = [(channel.clone(), Ranges::below(first))].into();
+        let channels = [(Reader::of(channel), Ranges::below(first))].into();
         self.apply_updates(now, of, &ChapterState { channels, ..ChapterState::default() }, None);
         true
     }

@@ -31,7 +31,7 @@ impl Replicator {
         let done = Ranges::below(replica.state().first_needed(0, replica.end().seq));
         let unlisted =
             updates.channels.keys().filter(|name| !replica.state().channels.contains_key(*name));
-        let real = unlisted.filter(|name| !name.is_ephemeral());
+        let real = unlisted.filter(|reader| reader.channel().is_some());
         let channels = real.map(|name| (name.clone(), done.clone())).collect();
         self.apply_updates(
             now,

@@ -33,7 +33,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Position, PriorAttempts, Ranges, Span};
+use grapevine_storage::{Finished, Position, PriorAttempts, Ranges, Reader, Span};
 
 use self::ask_timer::AskTimer;
 pub(crate) use self::divergence::Comparison;
@@ -58,13 +58,13 @@ pub(crate) struct Replica {
     /// Grows with each change of `state`.
     version: u64,
     /// Records finished after version `recent_from`, which most other nodes know.
-    recent: BTreeMap<ChannelName, Ranges>,
+    recent: Finished,
     recent_from: u64,
     state_file: StateFile,
     /// When the regular round last saved the state.
     progress_saved: Moment,
     /// Channels to add once another node has sent a list. See [`Input::Assumed`](crate::Input).
-    assumed: Vec<ChannelName>,
+    assumed: Vec<Reader>,
     /// Earlier deliveries of unfinished messages, as far as this node knows.
     prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
 
@@ -104,7 +104,7 @@ pub(crate) struct Replica {
 #[derive(Debug)]
 pub(crate) struct Joined {
     /// New channels, and newly finished records.
-    pub(crate) channels: BTreeMap<ChannelName, Ranges>,
+    pub(crate) channels: Finished,
     /// Whether the change must survive a crash.
     pub(crate) must_sync: bool,
 }
@@ -228,11 +228,7 @@ impl Replica {
         Some(Joined { channels, must_sync: is_deleted || has_grown })
     }
 
-    fn join(
-        &mut self,
-        updates: &ChapterState,
-        from: Option<NodeId>,
-    ) -> Option<BTreeMap<ChannelName, Ranges>> {
+    fn join(&mut self, updates: &ChapterState, from: Option<NodeId>) -> Option<Finished> {
         let mut fresh = BTreeMap::new();
         for (channel, done) in &updates.channels {
             match self.state.channels.get(channel) {
@@ -278,7 +274,7 @@ impl Replica {
     }
 
     /// For the planted bug `ReplacesFinishesOnNewTerm`: replaces the state with `updates`.
-    fn replace(&mut self, updates: &ChapterState) -> Option<BTreeMap<ChannelName, Ranges>> {
+    fn replace(&mut self, updates: &ChapterState) -> Option<Finished> {
         let replica_nodes =
             self.state.replica_nodes.union(&updates.replica_nodes).copied().collect();
         self.state = ChapterState { replica_nodes, ..updates.clone() };
@@ -311,7 +307,7 @@ impl Replica {
 
     /// Remembers the channels that the topic has now, because the chapter has lost its list.
     pub(crate) fn assume_channels(&mut self, channels: Vec<ChannelName>) {
-        self.assumed = channels;
+        self.assumed = channels.iter().map(Reader::of).collect();
     }
 
     /// Returns the assumed channels that must be listed before `updates` bring a list.
@@ -325,8 +321,8 @@ impl Replica {
         if !self.state.lacks_channels() || updates.began_as_backlog {
             return None;
         }
-        let unlisted = assumed.into_iter().filter(|name| !updates.channels.contains_key(name));
-        let channels = unlisted.map(|name| (name, Ranges::new())).collect();
+        let unlisted = assumed.into_iter().filter(|reader| !updates.channels.contains_key(reader));
+        let channels = unlisted.map(|reader| (reader, Ranges::new())).collect();
         Some(ChapterState { channels, ..ChapterState::default() })
     }
 

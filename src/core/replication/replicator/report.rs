@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
-use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::Ranges;
+use grapevine_protocol::{Moment, TopicName};
+use grapevine_storage::Finished;
 
 use super::Replicator;
 use super::capacities::As;
@@ -265,7 +265,7 @@ impl Replicator {
     }
 
     /// The known finished records of a chapter, by channel; `None` without a replica.
-    pub fn finished(&self, chapter: &Chapter) -> Option<&BTreeMap<ChannelName, Ranges>> {
+    pub fn finished(&self, chapter: &Chapter) -> Option<&Finished> {
         self.replicas.get(chapter).map(|replica| &replica.state().channels)
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_storage::RETAINED;
+use grapevine_storage::Reader;
 
 use super::disk_tests::nodes::{Nodes, channel};
 use super::home_tests::with_home;
@@ -19,7 +19,7 @@ const NEAR_LIMIT: Capacity = Capacity::of(Space::new(10_000, 400));
 /// Node 0 writes a chapter that only the retention needs.
 fn write_retained(nodes: &mut Nodes, factor: u8) -> Chapter {
     let chapter = nodes.write_chapter(10, 10, factor);
-    nodes.finish(0, &chapter, RETAINED, 0);
+    nodes.finish(0, &chapter, &Reader::Retention.encode(), 0);
     nodes.finish(0, &chapter, &channel(), 10);
     chapter
 }
@@ -177,7 +177,7 @@ fn a_home_takes_retained_messages_if_it_can_keep_some_of_them() {
 fn the_part_of_a_chapter_whose_retention_has_ended_needs_no_capacity() {
     let mut nodes = Nodes::new(2, Config::default());
     let chapter = write_retained(&mut nodes, 1);
-    nodes.finish(0, &chapter, RETAINED, 5);
+    nodes.finish(0, &chapter, &Reader::Retention.encode(), 5);
     nodes.set_capacity(1, Capacity::of(Space::new(300, 300)));
     nodes.drain(0);
     nodes.run(A_WHILE);

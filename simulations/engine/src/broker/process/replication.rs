@@ -7,9 +7,9 @@ use std::rc::Rc;
 use grapevine_broker::Role;
 use grapevine_executor::ExecutorState;
 use grapevine_gossip::NodeId;
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, Config, ReplicaTarget, Replicator};
-use grapevine_storage::{MemoryDisk, Ranges, SmallFiles};
+use grapevine_storage::{Finished, MemoryDisk, SmallFiles};
 
 use super::{Process, SimulatedTopic, TopicOptions};
 use crate::broker::names;
@@ -104,7 +104,7 @@ impl Process {
     }
 
     /// The finished messages of a chapter, as the replicator knows them.
-    pub(crate) fn finished(&self, chapter: &Chapter) -> Option<BTreeMap<ChannelName, Ranges>> {
+    pub(crate) fn finished(&self, chapter: &Chapter) -> Option<Finished> {
         self.replicator()?.finished(chapter).cloned()
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_replication::{Chapter, Leaving, Output};
+use grapevine_storage::Reader;
 
 use super::Result;
 use crate::broker::process::{Delivered, Process};
@@ -149,7 +150,7 @@ impl World<'_> {
         let name = names::channel(channel);
         let Some(replicator) = process.replicator() else { return Ok(()) };
         b.replica_ledger.has_no_free_key(local, channel, |(chapter, seq)| {
-            let finished = replicator.finished(chapter).and_then(|all| all.get(&name));
+            let finished = replicator.finished(chapter).and_then(|all| all.get(&Reader::of(&name)));
             primary_chapters.get(chapter).is_some_and(|end| seq < end)
                 && finished.is_some_and(|it| !it.contains(*seq))
         })
@@ -177,8 +178,9 @@ impl World<'_> {
         };
         let finished = process.finished(chapter).unwrap_or_default();
         for stats in process.counts(topic, now) {
-            let Some((prior_attempts, done)) =
-                prior_attempts.get(&stats.name).zip(finished.get(&stats.name))
+            let Some((prior_attempts, done)) = prior_attempts
+                .get(&stats.name)
+                .zip(finished.get(&Reader::Channel(stats.name.clone())))
             else {
                 continue;
             };
@@ -235,8 +237,9 @@ impl World<'_> {
         b.hosts.iter().enumerate().any(|(node, host)| {
             let Some(process) = &host.process else { return false };
             let finished = process.finished(chapter).unwrap_or_default();
-            let is_unfinished =
-                finished.get(&names::channel(channel)).is_some_and(|done| !done.contains(*seq));
+            let is_unfinished = finished
+                .get(&Reader::of(&names::channel(channel)))
+                .is_some_and(|done| !done.contains(*seq));
             if !is_unfinished || !process.primary_chapters(topic).contains_key(chapter) {
                 return false;
             }

@@ -12,8 +12,8 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Disk as _, Log, LogOptions, MemoryDisk, Mode, Position, Salvage,
-    Span,
+    Batch, CHAPTER_STATE_FILE, Disk as _, Log, LogOptions, MemoryDisk, Mode, Position, Reader,
+    Salvage, Span,
 };
 
 use self::homes::HomeState;
@@ -417,7 +417,8 @@ impl Nodes {
             let reports = self.core(index).report();
             for report in reports.iter().filter(|report| report.role == Role::Primary) {
                 let chapter = &report.chapter;
-                let finished = self.core(index).finished(chapter).unwrap()[&channel()].clone();
+                let finished =
+                    self.core(index).finished(chapter).unwrap()[&Reader::of(&channel())].clone();
                 let log = self.nodes[index].files.log(chapter);
                 let read = log.read(log.start(), u64::MAX, &mut |record| {
                     ids.extend((!finished.contains(record.position.seq)).then_some(record.id));
@@ -432,9 +433,9 @@ impl Nodes {
 
     /// A channel of a node finishes the records below `end`.
     pub(crate) fn finish(&mut self, index: usize, chapter: &Chapter, channel: &str, end: u64) {
-        let channel = ChannelName::new(channel).unwrap();
+        let reader = &Reader::decode(channel).unwrap();
         let done = [(0, end)].into_iter().collect();
-        self.tell(index, Input::Finished { chapter, channel: &channel, done: &done });
+        self.tell(index, Input::Finished { chapter, reader, done: &done });
     }
 
     pub(crate) fn ends_at_delivery(&self) -> &[u64] {

@@ -1,7 +1,7 @@
 //! The brokers of the machines: deliveries, FINs and checkpoints.
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::Ranges;
+use grapevine_storage::{Ranges, Reader};
 
 use super::faults::Faults;
 use super::machine::Done;
@@ -34,7 +34,8 @@ impl World {
         let early = served.filter(|(it, _)| core.finished(it).is_some_and(Done::is_empty));
         for chapter in &Vec::from_iter(early.map(|(chapter, _)| chapter.clone())) {
             for channel in &channels {
-                self.tell(x, Input::Finished { chapter, channel, done: &Ranges::new() })?;
+                let reader = &Reader::of(channel);
+                self.tell(x, Input::Finished { chapter, reader, done: &Ranges::new() })?;
             }
             self.owe(chapter, channels.iter());
         }
@@ -88,14 +89,15 @@ impl World {
     }
 
     fn deliver_of(&mut self, x: usize, chapter: &Chapter, channel: &ChannelName) -> Checked {
+        let reader = &Reader::of(channel);
         let machine = &mut self.machines[x];
         let gets = machine.core.as_ref().and_then(|core| core.replicas.get(chapter));
         let (Some(replica), Some(file)) = (gets, machine.disk.get(chapter)) else { return Ok(()) };
-        if !replica.state().channels.contains_key(channel) {
+        if !replica.state().channels.contains_key(reader) {
             return Ok(());
         }
         let Some(served) = machine.served.get_mut(chapter) else { return Ok(()) };
-        let done = served.done.entry(channel.clone()).or_default();
+        let done = served.done.entry(reader.clone()).or_default();
         let in_flight = served.in_flight.entry(channel.clone()).or_default();
         let ready = file.log.iter().enumerate().find_map(|(seq, message)| {
             let seq = seq as u64;
@@ -103,7 +105,7 @@ impl World {
         });
         let Some((seq, number)) = ready else { return Ok(()) };
         in_flight.insert(seq);
-        let was_known = served.known.get(channel).is_some_and(|known| known.contains(seq));
+        let was_known = served.known.get(reader).is_some_and(|known| known.contains(seq));
         self.log(|| format!("{x} delivers {number} of {} to {channel}", chapter.folder()));
         self.count("deliveries");
         self.messages[number].got.insert(channel.clone());
@@ -112,8 +114,7 @@ impl World {
         }
         self.count("deliveries after FIN");
         let finished = self.known_finished.get(&(chapter.clone(), self.machines[x].id));
-        let knew_itself =
-            finished.and_then(|it| it.get(channel)).is_some_and(|it| it.contains(seq));
+        let knew_itself = finished.and_then(|it| it.get(reader)).is_some_and(|it| it.contains(seq));
         check(!knew_itself, || format!("R3 finished-stays: {x} had been told of {number}"))?;
         check(!was_known, || {
             format!("R4 asks-first: somebody {x} asked knew that {number} is finished")
@@ -125,12 +126,13 @@ impl World {
 
     /// Finishes the first message in flight of each chapter, even if its primary has changed.
     pub(super) fn finish(&mut self, x: usize, channel: &ChannelName) -> Checked {
+        let reader = &Reader::of(channel);
         let machine = &mut self.machines[x];
         let mut finished = Vec::new();
         for (chapter, served) in &mut machine.served {
             let first = served.in_flight.get_mut(channel).and_then(|held| held.pop_first());
             if let Some(seq) = first {
-                let done = served.done.entry(channel.clone()).or_default();
+                let done = served.done.entry(reader.clone()).or_default();
                 done.insert(seq, seq + 1);
                 finished.push((chapter.clone(), seq, done.clone()));
             }
@@ -141,14 +143,14 @@ impl World {
             });
             let finished =
                 self.known_finished.entry((chapter.clone(), self.machines[x].id)).or_default();
-            finished.entry(channel.clone()).or_default().insert(seq, seq + 1);
+            finished.entry(reader.clone()).or_default().insert(seq, seq + 1);
             let is_it = |message: &&mut super::world::Message| {
                 message.chapter == chapter && message.seq == seq
             };
             if let Some(message) = self.messages.iter_mut().find(is_it) {
                 message.finished.insert(channel.clone());
             }
-            self.tell(x, Input::Finished { chapter: &chapter, channel, done: &done })?;
+            self.tell(x, Input::Finished { chapter: &chapter, reader, done: &done })?;
         }
         Ok(())
     }

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Position, Ranges};
+use grapevine_storage::{Finished, Position};
 
 use crate::{Chapter, ChapterState, Leaving, Output, Replicator};
 
 /// The finished records of each channel.
-pub(super) type Done = BTreeMap<ChannelName, Ranges>;
+pub(super) type Done = Finished;
 
 /// Bytes of each record.
 pub(super) const RECORD_BYTES: u64 = 40;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::Span;
+use grapevine_storage::{Reader, Span};
 
 use super::faults::Faults;
 use super::machine::{Done, File, Machine, RECORD_BYTES, Served, cursor};
@@ -190,7 +190,7 @@ impl World {
                 self.log(|| format!("{x} delivers {}", chapter.folder()));
                 let remembered = self.machines[x].disk.get(&chapter).map(|file| file.done.clone());
                 if !channels.is_empty() {
-                    self.owe(&chapter, channels.keys());
+                    self.owe(&chapter, channels.keys().filter_map(Reader::channel));
                 }
                 let served = self.machines[x].served.entry(chapter).or_default();
                 served.is_served = true;
@@ -208,7 +208,7 @@ impl World {
                 if let Some(served) = self.machines[x].served.get_mut(&chapter) {
                     join(&mut served.done, &channels);
                 }
-                self.owe(&chapter, channels.keys());
+                self.owe(&chapter, channels.keys().filter_map(Reader::channel));
                 Ok(())
             }
             Output::End(chapter) => self.end_chapter(x, &chapter),

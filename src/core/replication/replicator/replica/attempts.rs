@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts, Ranges};
+use grapevine_storage::{Finished, PRIOR_ATTEMPTS_MAX, PriorAttempts, Reader};
 
 use super::Replica;
 
@@ -18,7 +18,9 @@ impl Replica {
         channel: &ChannelName,
         mut prior_attempts: PriorAttempts,
     ) -> PriorAttempts {
-        let Some(done) = self.state.channels.get(channel) else { return PriorAttempts::new() };
+        let Some(done) = self.state.channels.get(&Reader::Channel(channel.clone())) else {
+            return PriorAttempts::new();
+        };
         let known = self.prior_attempts.entry(channel.clone()).or_default();
         prior_attempts.retain(|&seq, attempt| {
             let before = known.get(&seq);
@@ -37,8 +39,9 @@ impl Replica {
     }
 
     /// Forgets the attempts of messages that are finished.
-    pub(super) fn forget_attempts(&mut self, finished: &BTreeMap<ChannelName, Ranges>) {
-        for (channel, done) in finished {
+    pub(super) fn forget_attempts(&mut self, finished: &Finished) {
+        for (reader, done) in finished {
+            let Reader::Channel(channel) = reader else { continue };
             let Some(known) = self.prior_attempts.get_mut(channel) else { continue };
             for (from, until) in done.iter() {
                 for _forgotten in known.extract_if(from..until, |_, _| true) {}

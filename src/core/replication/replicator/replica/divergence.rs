@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::Moment;
-use grapevine_storage::{Fingerprint, Position, RETAINED, Span};
+use grapevine_storage::{Fingerprint, Position, Reader, Span};
 
 use super::Replica;
 use super::peers::Peer;
@@ -178,8 +178,9 @@ impl Replica {
             _ => sent_end,
         };
         // The entry for retention also has numbers that are no records.
-        updates.channels.iter().filter(|(name, _)| ***name != *RETAINED).any(|(name, finished)| {
-            let Some(known) = self.state.channels.get(name) else { return false };
+        let mut readers = updates.channels.iter().filter(|(it, _)| **it != Reader::Retention);
+        readers.any(|(reader, finished)| {
+            let Some(known) = self.state.channels.get(reader) else { return false };
             let last_unknown = finished.without(known).iter().last();
             // A deleted channel has finished all records that there will ever be.
             last_unknown.is_some_and(|(_, until)| until > deliverable_end && until != u64::MAX)

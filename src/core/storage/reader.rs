@@ -1,0 +1,154 @@
+//! The readers of a chapter: all that can keep its records from being deleted.
+//!
+//! The state of a chapter has a set of finished records for each reader. Frames and files have only
+//! a channel's name for such an entry. So the readers that are no channels are spelt there like
+//! ephemeral channels, which no chapter lists.
+
+use std::collections::BTreeMap;
+
+use grapevine_protocol::ChannelName;
+
+use crate::Ranges;
+
+/// The records of a chapter that each of its readers has finished.
+pub type Finished = BTreeMap<Reader, Ranges>;
+
+/// Something that needs the records of a chapter until it has finished them.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Reader {
+    /// A durable channel.
+    Channel(ChannelName),
+    /// The topic's backlog. It has finished the records that the topic has released or dropped.
+    Backlog,
+    /// The topic's retention. It has finished the records that need not be retained any more. So
+    /// retained messages get replicas and move between nodes, as unfinished ones do.
+    Retention,
+    /// One replay of a channel.
+    Replay(ReplayMark),
+    /// Says that a node has only assumed the list of channels. It has finished all records.
+    Assumed,
+    /// An entry of a later release. It is kept and passed on.
+    Unknown(ChannelName),
+}
+
+/// Names one replay of one channel.
+///
+/// What a channel has finished only grows in a chapter's state, so a replay cannot take it back. It
+/// is a reader of its own instead. A record is finished for a channel if the channel and all its
+/// replays have finished it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct ReplayMark {
+    /// The name itself may be too long for the name of the entry.
+    channel_hash: u64,
+    requested_at: i64,
+}
+
+const BACKLOG: &str = "backlog#ephemeral";
+const RETENTION: &str = "retained#ephemeral";
+const ASSUMED: &str = "assumed#ephemeral";
+
+impl Reader {
+    /// The reader for a durable channel.
+    pub fn of(channel: &ChannelName) -> Self {
+        debug_assert!(!channel.is_ephemeral(), "no chapter lists an ephemeral channel");
+        Self::Channel(channel.clone())
+    }
+
+    /// The name of the channel, if this reader is one.
+    pub const fn channel(&self) -> Option<&ChannelName> {
+        match self {
+            Self::Channel(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Whether this reader is `channel` or one of its replays.
+    pub fn reads_for(&self, channel: &str) -> bool {
+        match self {
+            Self::Channel(name) => **name == *channel,
+            Self::Replay(mark) => mark.is_of(channel),
+            Self::Backlog | Self::Retention | Self::Assumed | Self::Unknown(_) => false,
+        }
+    }
+
+    /// The name of this reader in frames and files.
+    pub fn encode(&self) -> String {
+        match self {
+            Self::Channel(name) | Self::Unknown(name) => name.to_string(),
+            Self::Backlog => BACKLOG.to_owned(),
+            Self::Retention => RETENTION.to_owned(),
+            Self::Assumed => ASSUMED.to_owned(),
+            Self::Replay(mark) => mark.encode(),
+        }
+    }
+
+    /// Reads what [`encode`](Self::encode) wrote. Returns `None` if that is no valid name.
+    pub fn decode(name: &str) -> Option<Self> {
+        let valid = ChannelName::new(name).ok()?;
+        Some(match name {
+            BACKLOG => Self::Backlog,
+            RETENTION => Self::Retention,
+            ASSUMED => Self::Assumed,
+            _ if !valid.is_ephemeral() => Self::Channel(valid),
+            _ => ReplayMark::decode(name).map_or(Self::Unknown(valid), Self::Replay),
+        })
+    }
+}
+
+impl ReplayMark {
+    /// The mark for the replay of `channel` that was requested at this wall time, in nanoseconds.
+    pub fn new(channel: &str, requested_at: i64) -> Self {
+        Self { channel_hash: xxhash_rust::xxh3::xxh3_64(channel.as_bytes()), requested_at }
+    }
+
+    /// Whether it marks a replay of `channel`.
+    pub fn is_of(self, channel: &str) -> bool {
+        self == Self::new(channel, self.requested_at)
+    }
+
+    fn encode(self) -> String {
+        format!("replay.{:016x}.{:x}#ephemeral", self.channel_hash, self.requested_at)
+    }
+
+    fn decode(name: &str) -> Option<Self> {
+        let numbers = name.strip_prefix("replay.")?.strip_suffix("#ephemeral")?;
+        let (hash, time) = numbers.split_once('.')?;
+        let mark = Self {
+            channel_hash: u64::from_str_radix(hash, 16).ok()?,
+            requested_at: u64::from_str_radix(time, 16).ok()?.cast_signed(),
+        };
+        // Any other spelling of these numbers must be passed on as it has come.
+        (mark.encode() == name).then_some(mark)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readers_keep_the_names_that_earlier_builds_have_stored() {
+        let name = |text: &str| ChannelName::new(text).unwrap();
+        let mark = ReplayMark { channel_hash: 0xab, requested_at: 0x18f };
+        for (reader, text) in [
+            (Reader::Channel(name("backlog")), "backlog"),
+            (Reader::Backlog, "backlog#ephemeral"),
+            (Reader::Retention, "retained#ephemeral"),
+            (Reader::Assumed, "assumed#ephemeral"),
+            (Reader::Replay(mark), "replay.00000000000000ab.18f#ephemeral"),
+            (Reader::Unknown(name("replay.ab.18f#ephemeral")), "replay.ab.18f#ephemeral"),
+        ] {
+            assert_eq!(reader.encode(), text);
+            assert_eq!(Reader::decode(text), Some(reader));
+        }
+        assert_eq!(Reader::decode("no name"), None);
+    }
+
+    #[test]
+    fn the_replay_of_a_channel_with_the_longest_name_has_a_valid_name() {
+        let channel = "c".repeat(64);
+        let replay = Reader::Replay(ReplayMark::new(&channel, -1));
+        assert!(replay.reads_for(&channel) && !replay.reads_for("c"));
+        assert_eq!(Reader::decode(&replay.encode()), Some(replay));
+    }
+}
