@@ -37,7 +37,7 @@ pub(crate) struct DiskSpace {
     used: AtomicU64,
     is_over: AtomicBool,
     is_low: AtomicBool,
-    has_deleted_history: AtomicBool,
+    has_deleted_retained: AtomicBool,
     /// Whether there was a backup when disk space was last found to be low.
     has_backup: AtomicBool,
     disk: Mutex<Option<Disk>>,
@@ -133,8 +133,8 @@ impl DiskSpace {
     }
 
     /// Warns the first time that retained messages are deleted early.
-    pub(crate) fn note_deleted_history(&self) {
-        if !self.has_deleted_history.swap(true, Ordering::Relaxed) {
+    pub(crate) fn note_deleted_retained(&self) {
+        if !self.has_deleted_retained.swap(true, Ordering::Relaxed) {
             warn!(
                 "deleting the oldest retained messages to free disk space; replays cannot go back \
                 as far as retention says"

@@ -10,7 +10,7 @@ use grapevine_protocol::documents::{LookupDocument, MembersDocument, Producer};
 use grapevine_remote::change::{ChangeReport, Operation, QueueRequest, Targets};
 use grapevine_remote::down::{APPLIES_LATER, LEFT_OUT, down_nodes, nodes_up};
 use grapevine_remote::fan_out::split;
-use grapevine_remote::replay;
+use grapevine_remote::replay::Place;
 use grapevine_remote::servers::{Servers, joined};
 
 use super::any_node::{in_one_line, name_those_that_left, reaching};
@@ -45,12 +45,9 @@ pub fn seek(SeekFlags { mut change_flags, drop }: SeekFlags, words: &[String]) -
     // In a script, `newest` or `-drop` is the confirmation.
     change_flags.yes |= !std::io::stdin().is_terminal();
     change_flags.node.check()?;
-    Ok(queue.run("seek", &change_flags.node, async {
-        let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
-        let query = format!("{}&drop={drop}", queue.query());
-        let steps = replay::plan(&servers, &nodes, &query, place).await;
-        change_flags.make(&servers, &steps, Wording::Moving("moved")).await
-    }))
+    let place = Some(Place::new(place, drop));
+    let operation = Operation::Seek;
+    Change { flags: &change_flags, queue: &queue, operation, place, done: "moved" }.start("seek")
 }
 
 pub fn pause(change_flags: ChangeFlags, words: &[String]) -> Started {
@@ -80,31 +77,37 @@ fn change(
 ) -> Started {
     let queue = Queue::named(words)?;
     flags.node.check()?;
-    let change = Change { flags: &flags, queue: &queue, operation, done };
-    Ok(run(command, async {
-        let (servers, view) = match flags.node.ask(&flags.node.servers(), "/members").await {
-            Ok((asked, view)) => (reaching(flags.node.servers(), &asked, &view), view),
-            // An nsqlookupd of NSQ knows no members.
-            Err(_) => (flags.node.servers(), MembersDocument::default()),
-        };
-        let changed = change.run(&servers, &view).await;
-        name_those_that_left(&view);
-        match changed {
-            Ok(()) => Ok(()),
-            Err(why) => Err(queue.explained(why, &flags.node).await),
-        }
-    }))
+    Change { flags: &flags, queue: &queue, operation, place: None, done }.start(command)
 }
 
-/// A pause, a resume, an `empty` or a deletion, as a command line asks for it.
+/// A change of a queue, as a command line asks for it.
 struct Change<'a> {
     flags: &'a ChangeFlags,
     queue: &'a Queue,
     operation: Operation,
+    /// Where a seek goes.
+    place: Option<Place>,
     done: &'static str,
 }
 
 impl Change<'_> {
+    fn start(&self, command: &str) -> Started {
+        let node = &self.flags.node;
+        Ok(run(command, async {
+            let (servers, view) = match node.ask(&node.servers(), "/members").await {
+                Ok((asked, view)) => (reaching(node.servers(), &asked, &view), view),
+                // An nsqlookupd of NSQ knows no members.
+                Err(_) => (node.servers(), MembersDocument::default()),
+            };
+            let changed = self.run(&servers, &view).await;
+            name_those_that_left(&view);
+            match changed {
+                Ok(()) => Ok(()),
+                Err(why) => Err(self.queue.explained(why, node).await),
+            }
+        }))
+    }
+
     async fn run(&self, servers: &Servers, view: &MembersDocument) -> Result<(), String> {
         let Self { flags, queue, .. } = self;
         let found = flags.node.ask::<LookupDocument>(servers, &queue.lookup()).await;
@@ -114,13 +117,13 @@ impl Change<'_> {
         let coordinators = [vec![asked], others].concat();
         let members = view.members.clone();
         let targets = Targets { hosts, coordinators, members, ..Targets::default() };
-        let request = queue.request(self.operation);
+        let request = queue.request(self.operation).to(self.place.as_ref());
         let report = if flags.dry_run {
             let channel = queue.channel.as_deref();
             let is_named = channel.is_none_or(|name| found.channels.iter().any(|it| it == name));
             dry_run(request, servers, &targets, is_named).await
         } else {
-            if self.operation.drops_messages() && !flags.yes {
+            if request.drops_messages() && !flags.yes {
                 self.confirm(request, servers, &targets).await?;
             }
             request.make(servers, &targets).await
@@ -129,7 +132,7 @@ impl Change<'_> {
     }
 
     const fn wording(&self) -> Wording {
-        if self.operation.drops_messages() {
+        if self.operation.drops_messages() || self.place.is_some() {
             Wording::Moving(self.done)
         } else {
             Wording::Keeping(self.done)

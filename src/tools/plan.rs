@@ -12,9 +12,6 @@ use grapevine_remote::step::Step;
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::json_line;
 
-/// The answer of a node whose replay would miss messages.
-const ARE_MOVING: &str = "RETAINED_MESSAGES_ARE_MOVING";
-
 /// The flags of a command that changes something.
 #[derive(clap::Parser, Clone, Debug)]
 pub struct ChangeFlags {
@@ -128,15 +125,6 @@ impl ChangeFlags {
         steps: &[Step],
         wording: Wording,
     ) -> Result<(), String> {
-        // A replay at the other nodes alone would have to be repeated, and deliver twice.
-        let is_moving = |it: &&Step| it.preview.as_ref().is_err_and(|it| it.reason == ARE_MOVING);
-        if let Some(Step { node, .. }) = steps.iter().find(is_moving) {
-            return Err(format!(
-                "nothing was changed, because retained messages are moving to or from {node}; \
-                 try again when drains are complete, `grapevine status` reports no failover or \
-                 missing replicas, and the nodes that must take them have disk space"
-            ));
-        }
         let previews =
             steps.iter().filter_map(|it| Some((it.node.clone(), it.preview.clone().ok()?)));
         self.confirm_drops(&Vec::from_iter(previews), wording, &[])?;

@@ -10,7 +10,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_remote::change::{Operation, QueueRequest, Targets};
 use grapevine_remote::down::{MESSAGES_LEFT_OUT, down_nodes};
 use grapevine_remote::fan_out::{Replies, Timeout};
-use grapevine_remote::replay;
+use grapevine_remote::replay::Place;
 use grapevine_remote::servers::{Unanswered, escaped, query_of};
 use http::Method;
 use http::StatusCode;
@@ -79,6 +79,15 @@ impl Report {
         }
     }
 
+    /// Fails if no node has moved a channel, because there is no such place.
+    fn check_place(&self) -> Result<(), Failure> {
+        let is_said = |code: &&str| self.failed.iter().any(|error| error.reason == *code);
+        match NO_PLACE.into_iter().find(is_said) {
+            Some(code) if self.done.is_empty() => Err(ApiError::bad_request(code).into()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Returns the report if any server has made the change, otherwise an error.
     fn or_failure(self, kind: &'static str, nothing: &'static str) -> Result<Self, Failure> {
         match (self.done.is_empty(), self.failed.is_empty()) {
@@ -137,7 +146,7 @@ impl<'a> Change<'a> {
             Action::Unpause => self.change_queue(upstreams, Operation::Resume).await,
             Action::Empty => self.change_queue(upstreams, Operation::Empty).await,
             Action::Delete => self.change_queue(upstreams, Operation::Delete).await,
-            Action::Seek => without_down_nodes(upstreams, self.seek(upstreams, false)).await,
+            Action::Seek => self.change_queue(upstreams, Operation::Seek).await,
             // The selected letters were listed by nodes that answer.
             Action::Return | Action::Drop if self.selects_letters() => {
                 self.take_letters(upstreams).await
@@ -191,21 +200,28 @@ impl<'a> Change<'a> {
                 }
             }
         }
-        let request = QueueRequest::new(operation, self.topic, self.channel);
+        let place =
+            self.to.filter(|_| operation == Operation::Seek).map(|to| Place::new(to, false));
+        let request = QueueRequest::new(operation, self.topic, self.channel).to(place.as_ref());
         let made = request.make(&upstreams.servers, &targets).await;
         if made.done.is_empty() {
             let accepted = made.accepted_by.into_iter();
             report.add(accepted.map(|it| (it, Ok(SeekDocument::default()))).collect(), &[]);
         }
-        // The page of the queue shows how many messages wait.
-        let done =
-            made.done.into_iter().map(|(at, it)| (at, Ok(SeekDocument { waiting: 0, ..it })));
+        let done = made.done.into_iter().map(|(node, mut counts)| {
+            // The page of the queue shows how many messages wait.
+            if operation != Operation::Seek {
+                counts.waiting = 0;
+            }
+            (node, Ok(counts))
+        });
         let failed = made.failed.into_iter().chain(made.left_out);
         report.add(done.chain(failed.map(|it| (it.address.clone(), Err(it)))).collect(), &[]);
         report.later = made.later;
         if operation != Operation::Delete {
             report.lacking = made.lacking;
         }
+        report.check_place()?;
         report.or_failure("nsqd", if is_known { self.not_found() } else { "TOPIC_NOT_FOUND" })
     }
 
@@ -315,26 +331,17 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Moves a channel on its nodes, or only counts what that would do.
-    pub(super) async fn seek(
-        &self,
-        upstreams: &Upstreams,
-        is_preview: bool,
-    ) -> Result<Report, Failure> {
+    /// Counts what moving a channel would do on its nodes.
+    pub(super) async fn preview_seek(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         let mut report = Report::default();
-        let servers = &upstreams.servers;
         let nodes = self.nodes(upstreams, &mut report).await?;
-        let channel = escaped(self.channel.unwrap_or_default());
-        let query = format!("topic={}&channel={channel}", escaped(self.topic));
-        for step in replay::plan(servers, &nodes, &query, self.to.unwrap_or_default()).await {
-            let made = if is_preview { step.preview } else { step.make(servers).await };
-            report.add(vec![(step.node, made)], GONE);
+        let place = Place::new(self.to.unwrap_or_default(), false);
+        let request = QueueRequest::new(Operation::Seek, self.topic, self.channel).to(Some(&place));
+        for (node, preview) in request.preview(&upstreams.servers, &nodes).await {
+            report.add(vec![(node, preview.map(Option::unwrap_or_default))], GONE);
         }
-        let is_said = |code: &&str| report.failed.iter().any(|error| error.reason == *code);
-        match NO_PLACE.into_iter().find(is_said).filter(|_| report.done.is_empty()) {
-            Some(code) => Err(ApiError::bad_request(code).into()),
-            None => report.or_failure("nsqd", self.not_found()),
-        }
+        report.check_place()?;
+        report.or_failure("nsqd", self.not_found())
     }
 
     async fn tombstone(&self, upstreams: &Upstreams) -> Result<Report, Failure> {

@@ -123,9 +123,9 @@ impl<'a> Form<'a> {
         oldest.check()?;
         let counting = async {
             change.check()?;
-            change.seek(upstreams, true).await
+            change.preview_seek(upstreams).await
         };
-        let (found, oldest) = tokio::join!(counting, oldest.seek(upstreams, true));
+        let (found, oldest) = tokio::join!(counting, oldest.preview_seek(upstreams));
         let oldest = oldest.ok().map(|it| it.counts.timestamp).filter(|at| *at > 0);
         let (status, preview, missing) = match &found {
             Ok(found) => (StatusCode::OK, Ok(&found.counts), &found.failed[..]),

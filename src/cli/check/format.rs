@@ -88,7 +88,7 @@ fn write_topic(data_path: &DataPath, name: &str) -> io::Result<()> {
     for (&id, part) in &parts {
         let dir = data_path.chapter_dir(name, &part.name.to_string());
         if dir.read_state()?.is_none() {
-            continue; // only history, which older builds remove
+            continue; // it has only finished messages, which older builds remove
         }
         let ends = channels().filter_map(|(_, state)| Some(state.cursors.get(&id)?.known_end));
         let released = part.backlog_from.or(ends.max()).unwrap_or_default();

@@ -12,7 +12,7 @@ use grapevine_storage::{
 };
 
 use crate::cursor::ChannelCursor;
-use crate::replay_marks::replays_of;
+use crate::replay_marks::ChapterReplays;
 use crate::topic::handover::Handover;
 use crate::topic::replication::ChapterUpdates;
 use crate::topic_log::TopicLog;
@@ -72,8 +72,7 @@ pub(crate) struct ChapterInfo {
     has_less_backlog: bool,
     /// If the replicas retain the chapter too: the first record that they retain.
     retained_from: Option<u64>,
-    /// The replays of each channel that has replayed the chapter.
-    replays: BTreeMap<ChannelName, Vec<Reader>>,
+    pub(crate) replays: ChapterReplays,
     /// The late messages whose retries are stored too. No replay delivers them.
     repeats: Ranges,
     updates: ChapterUpdates,
@@ -116,7 +115,7 @@ impl ChapterInfo {
             joining: Vec::new(),
             has_less_backlog: began_as_backlog,
             retained_from: None,
-            replays: BTreeMap::new(),
+            replays: ChapterReplays::default(),
             repeats: Ranges::new(),
             updates: ChapterUpdates::default(),
         }
@@ -127,22 +126,13 @@ impl ChapterInfo {
         if let Some(done) = finished.get(&Reader::Retention) {
             self.apply_remote_retention(done);
         }
-        let replays = self.listed.keys().map(|name| (name.clone(), replays_of(finished, name)));
-        self.replays = replays.filter(|(_, replays)| !replays.is_empty()).collect();
+        self.replays = ChapterReplays::found(finished);
     }
 
     /// Takes what another node has reported for the retention.
     pub(crate) fn apply_remote_retention(&mut self, done: &Ranges) {
         self.retained_from = self.retained_from.max(Some(done.first_missing(0)));
         self.repeats.union(&repeat_marks::marked(done));
-    }
-
-    /// Takes a replay that another node has reported.
-    pub(crate) fn apply_remote_replay(&mut self, replay: &Reader) {
-        if !self.replays.values().flatten().any(|known| known == replay) {
-            // The last primary began this replay just before it was lost. It ends there.
-            self.updates.finished.push((replay.clone(), Ranges::all()));
-        }
     }
 
     /// The records that no replay delivers.
@@ -186,17 +176,18 @@ impl ChapterInfo {
         channel: &ChannelName,
         first: u64,
         high_watermark: u64,
-        wall: i64,
+        mark: ReplayMark,
     ) {
         let Some(retained_from) = self.retained_from.filter(|_| self.role == Role::Primary) else {
-            return;
+            // No other node has what is finished, so the replay ends with this node's delivery.
+            return self.replays.skip(mark);
         };
+
         self.list(channel, high_watermark);
-        let mark = Reader::Replay(ReplayMark::new(channel, wall));
         let mut left_out = Ranges::below(first.max(retained_from));
         left_out.union(&self.repeats);
-        self.newly_listed.push((mark.clone(), left_out));
-        self.replays.entry(channel.clone()).or_default().push(mark);
+        self.newly_listed.push((Reader::Replay(mark), left_out));
+        self.replays.begin(channel, mark);
         self.updates.must_save = true;
     }
 
@@ -316,8 +307,9 @@ impl ChapterInfo {
 
     /// Adds finished records to the updates, for a channel and for its replays.
     fn report_finished(&mut self, channel: &ChannelName, done: Ranges) {
-        let marks = self.replays.get(channel).into_iter().flatten();
-        self.updates.finished.extend(marks.map(|mark| (mark.clone(), done.clone())));
+        for replay in self.replays.running(channel) {
+            self.updates.finished.push((replay.clone(), done.clone()));
+        }
         self.updates.finished.push((Reader::of(channel), done));
     }
 
@@ -332,9 +324,9 @@ impl ChapterInfo {
     /// Notes that the backlog from `from` up to `to` was dropped.
     pub(crate) fn dropped_backlog(&mut self, from: Position, to: Position) {
         let done = Ranges::from_iter([(from.seq, to.seq)]);
-        for (channel, known) in &mut self.listed {
-            known.finished.union(&done);
-            self.updates.finished.push((Reader::of(channel), done.clone()));
+        for channel in Vec::from_iter(self.listed.keys().cloned()) {
+            self.apply_remote_progress(&channel, &done);
+            self.report_finished(&channel, done.clone());
         }
         self.has_less_backlog = true;
     }
@@ -364,6 +356,11 @@ impl ChapterInfo {
             updates.finished.push((Reader::Backlog, Ranges::below(high_watermark.seq)));
         }
         self.has_less_backlog = false;
+
+        // A state without readers keeps all records, so a finished mark must not be its first one.
+        if self.is_retained() {
+            updates.finished.extend(self.replays.take_unannounced());
+        }
         updates
     }
 }

@@ -113,6 +113,7 @@ pub use notifier::Notifier;
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules, Scope};
 pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
 pub use rate::{Rate, RateError};
+pub use replay_marks::{replays_of, with_replays};
 pub use replica_log::ReplicaLog;
 pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, StoredTopic};
 pub use stored::{FileTask, Loss, Notice, TopicOwner};
@@ -133,7 +134,7 @@ pub use topic::peek::{
 pub use topic::recovery::{Missing, missing};
 pub use topic::replication::ChapterUpdates;
 pub use topic::replication::{BatchEnd, NewChapter, ReplicationHandle};
-pub use topic::seek::{Moved, Seek, Target};
+pub use topic::seek::{Coverage, Moved, Seek, Target};
 pub use topic::stats::{ChannelStats, ConsumerStats, TopicStats};
 pub use topic::subscription::{SubscribeError, Unsubscribed};
 pub use topic::{Deleted, PublishError, Settings, Topic, Wakes};

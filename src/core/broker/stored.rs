@@ -534,6 +534,11 @@ impl<D: Disk> StoredTopic<D> {
         self.recall_chapter(name, &mut log, now)?;
         let assumed = self.lock().assume_channels(name, &mut known);
         let replay_ends = crate::replay_marks::reopen_replayed(&mut known.channels);
+        for channel in replay_ends.keys() {
+            // A crash may have kept the beginning of the replay from the journal.
+            self.lock().forget_position(name, channel);
+        }
+
         let from = self.lock().search_from(name, &known);
         let mut searched = Searched::new(log, from, &known, now)?;
         let positions = self.lock().saved_positions(name);

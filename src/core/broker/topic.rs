@@ -29,6 +29,7 @@ pub(crate) mod peek;
 pub(crate) mod recovery;
 pub(crate) mod release;
 pub(crate) mod repair;
+mod replays;
 pub(crate) mod replication;
 pub(crate) mod retention;
 pub(crate) mod seek;
@@ -53,6 +54,7 @@ use crate::limits::Limits;
 use crate::moves::Moves;
 use crate::topic::checkpoint::WHOLE_BYTES_MAX;
 use crate::topic::ending::EndReason;
+use crate::topic::replays::TopicReplays;
 use crate::topic_log::{DeferredPublish, TopicLogs};
 use crate::unsaved::UnsavedChanges;
 use crate::{Channel, Gate, IdSource, OrderLimits, Signal};
@@ -149,6 +151,7 @@ pub struct Topic<D: Disk> {
     channels: BTreeMap<ChannelName, Channel>,
     chapters: Chapters,
     moves: Moves,
+    replays: TopicReplays,
     unsaved: UnsavedChanges,
     limits: Limits,
     keys: KeyPolicy,
@@ -186,6 +189,7 @@ impl<D: Disk> Topic<D> {
             channels: BTreeMap::new(),
             chapters: Chapters::new(),
             moves: Moves::default(),
+            replays: TopicReplays::default(),
             limits: Limits::default(),
             keys: KeyPolicy::default(),
             dedup: None,

@@ -44,6 +44,7 @@ impl<H: Host> Executor<'_, H> {
         let mut jobs = Vec::new();
         for topic in self.state().take_expecting() {
             self.review_expected(&topic, &mut jobs);
+            self.review_replay_waits(&topic);
         }
         for topic in topics {
             if !mutant!(ReclaimsOnlyOnStart) {
@@ -61,7 +62,7 @@ impl<H: Host> Executor<'_, H> {
                 self.host().replicator().homes_mut().note_used(topic.name());
             }
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
-            for name in core.history_to_replicate(self.host().now()) {
+            for name in core.retained_to_replicate(self.host().now()) {
                 jobs.push(BackgroundJob(Work::Replicate(Chapter::of(topic.name(), name))));
             }
             for (name, role) in core.unneeded_chapters(self.host().now()) {
@@ -114,7 +115,7 @@ impl<H: Host> Executor<'_, H> {
             Work::Restore(chapter) => self.restore_finished(&chapter),
             Work::Remove(chapter) => self.remove(&chapter),
             Work::Replicate(chapter) => {
-                if let Err(error) = self.replicate_history(&chapter) {
+                if let Err(error) = self.replicate_retained(&chapter) {
                     self.host().report_write(&chapter.topic, Some(&error));
                 }
             }

@@ -14,7 +14,7 @@ use grapevine_protocol::TopicName;
 use grapevine_replication::{
     Aspect, Chapter, ChapterState, Entry, Input, PauseScope, Queue, Report, Value,
 };
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Finished, Position, Ranges, Reader};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Ranges, Reader};
 use tracing::{error, info, warn};
 
 use crate::host::DiskOf;
@@ -208,8 +208,8 @@ impl<H: Host> Executor<'_, H> {
         self.await_chapters(topic, &chapters);
     }
 
-    /// The same in a regular round. A topic whose disk hangs must not hold the driver up, and the
-    /// next round looks again.
+    /// Requests those failbacks in a regular round, unless the topic's lock is busy. A topic whose
+    /// disk hangs must not hold the driver up, and the next round looks again.
     pub(crate) fn fail_back_unless_busy(self, topic: &Arc<H::Topic>) {
         let has_any = !self.host().replicator().own_chapters_for_failback(topic.name()).is_empty();
         if has_any && self.host().try_lock(topic).is_some() {
@@ -240,13 +240,11 @@ impl<H: Host> Executor<'_, H> {
     }
 
     fn has_consumers_for(self, chapter: &Chapter, core: &Topic<DiskOf<H>>) -> bool {
-        let replicator = self.host().replicator();
         core.consumed_channels().any(|channel| {
-            let readers = replicator.finished(chapter).into_iter().flat_map(Finished::keys);
-            let mut of_channel = readers.filter(|reader| reader.reads_for(channel));
-            // A backlog goes to a channel that is not listed yet.
-            replicator.has_messages_for(chapter, &Reader::Channel(channel.clone()))
-                || of_channel.any(|reader| replicator.has_messages_for(chapter, reader))
+            let mut readers = self.replays_in(chapter, channel);
+            readers.push(Reader::Channel(channel.clone()));
+            let replicator = self.host().replicator();
+            readers.iter().any(|reader| replicator.has_messages_for(chapter, reader))
         })
     }
 
@@ -295,9 +293,9 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Undoes [`forget`](Self::forget) for a chapter whose messages are retained.
-    pub(crate) fn replicate_history(self, chapter: &Chapter) -> io::Result<()> {
+    pub(crate) fn replicate_retained(self, chapter: &Chapter) -> io::Result<()> {
         let Some(Place::Forgotten(topic)) = self.places().get(chapter) else { return Ok(()) };
-        let Some(channels) = topic.stored().lock().entries_of_history(chapter.name()) else {
+        let Some(channels) = topic.stored().lock().readers_of_retained(chapter.name()) else {
             return Ok(());
         };
         let factor = self.host().replica_target(topic.name()).factor;
@@ -314,27 +312,6 @@ impl<H: Host> Executor<'_, H> {
         );
         self.host().wake_driver();
         Ok(())
-    }
-
-    /// Whether chapters are on their way to this node or away from it, or back into the topic after
-    /// a start.
-    pub fn would_replay_miss_chapters(self, name: &TopicName) -> bool {
-        let Some(topic) = self.host().topic(name) else { return false };
-        let own = self.host().replicator().chapters_for_replay(self.host().now().mono, name);
-        // A chapter has its place at the topic a moment before the channels have it.
-        let is_missing = |chapter: &Chapter| {
-            let Some(core) = self.host().try_lock(&topic) else { return true };
-            let is_inactive = core.inactive_chapters().iter().any(|it| it.0 == chapter.name());
-            let is_attached = core.chapter(chapter.name()).is_some();
-            drop(core);
-            !is_attached && (is_inactive || !self.host().replicator().is_finished(chapter))
-        };
-        // Only its answer tells a home whether a node has retained messages.
-        let may_get_more =
-            topic.flags().retains_in_chapters() && self.state().homes().awaits_answers(name);
-        may_get_more
-            || own.iter().any(is_missing)
-            || self.host().replicator().is_history_on_its_way(name)
     }
 
     /// Attaches a finished chapter to its topic, if it is inactive there. The replicator does not

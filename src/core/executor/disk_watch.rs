@@ -63,7 +63,7 @@ impl<H: Host> Executor<'_, H> {
     /// Tells the other nodes how much capacity this one has. Call this after each measurement, even
     /// if replication is not in use yet, because its first stream must know.
     pub fn review_capacity(self) {
-        let capacity = self.host().capacity_for_history();
+        let capacity = self.host().capacity_for_retained();
         let has_work = self.host().replicator().set_capacity(self.host().now().mono, capacity);
         if has_work {
             self.host().wake_driver();

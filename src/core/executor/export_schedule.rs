@@ -124,7 +124,7 @@ impl<H: Host> Executor<'_, H> {
         self.state().exports().backlogs.insert(name.clone(), factor);
         match self.host().try_lock(topic) {
             Some(mut core) => self.report_unreplicated(name, &mut core, factor),
-            None => self.host().replicator().set_has_unexported_history(name, retains),
+            None => self.host().replicator().set_has_unexported_retained(name, retains),
         }
     }
 
@@ -136,10 +136,10 @@ impl<H: Host> Executor<'_, H> {
         factor: u8,
     ) {
         let messages = core.unreplicated() + self.retained_to_export(core);
-        let has_history = core.has_unexported_history(self.host().now());
+        let has_retained = core.has_unexported_retained(self.host().now());
         let mut replicator = self.host().replicator();
         replicator.set_unreplicated(name, messages, factor);
-        replicator.set_has_unexported_history(name, has_history);
+        replicator.set_has_unexported_retained(name, has_retained);
     }
 
     /// Whether [`topics_to_export`](Self::topics_to_export) may have work, besides a drain.
@@ -168,7 +168,7 @@ impl<H: Host> Executor<'_, H> {
             let (messages, is_exporting) = (core.unexported(), core.is_exporting());
             let file_bytes_max = self.finished_file_bytes_max(&core, file_bytes_max);
             let has_finished_file = core.has_finished_file(file_bytes_max, host.now());
-            let may_retain = core.has_unexported_history(host.now());
+            let may_retain = core.has_unexported_retained(host.now());
             let factor = self.state().exports().factor_of_backlog(name);
             if let Some(factor) = factor {
                 self.report_unreplicated(name, &mut core, factor);
@@ -201,7 +201,7 @@ impl<H: Host> Executor<'_, H> {
             .filter(|it| !names.contains(it) && self.host().topic(it).is_none());
         let deleted = Vec::from_iter(deleted);
         for name in &deleted {
-            self.host().replicator().set_has_unexported_history(name, false);
+            self.host().replicator().set_has_unexported_retained(name, false);
         }
         let schedule = &mut *self.state().exports();
         for name in &deleted {

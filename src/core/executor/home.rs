@@ -125,6 +125,7 @@ impl<H: Host> Executor<'_, H> {
             self.host().wake_driver();
         }
         self.refuse_cleared_ids(topic);
+        self.note_earlier_replays(topic);
         self.apply_role(topic);
         self.follow_factor(topic);
     }

@@ -113,7 +113,7 @@ pub trait Host {
     fn is_disk_full(&self) -> bool;
 
     /// The capacity that the disk and its limit leave for the retained messages of other nodes.
-    fn capacity_for_history(&self) -> Capacity;
+    fn capacity_for_retained(&self) -> Capacity;
 
     /// The bytes that are free on it now, whatever `-max-disk-bytes` says.
     fn free_bytes(&self) -> u64;

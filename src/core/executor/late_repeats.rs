@@ -54,6 +54,9 @@ impl<H: Host> Executor<'_, H> {
             finished.retain(|reader, _| listed.contains_key(reader));
 
             for (reader, done) in &finished {
+                for replay in reader.channel().iter().flat_map(|it| self.replays_in(chapter, it)) {
+                    self.submit(Input::Finished { chapter, reader: &replay, done });
+                }
                 self.submit(Input::Finished { chapter, reader, done });
             }
             self.apply_updates(chapter, &finished);

@@ -23,7 +23,7 @@
 //! | `publish` | publishing into chapters |
 //! | `durability`, `acknowledged`, `repeats` | when a publisher gets its answer |
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
-//! | `settings` | requests to the whole cluster: policies, factors, pauses, emptying, deleting |
+//! | `settings` | requests to the whole cluster: policies, pauses, replays, emptying and so on |
 //! | `home`, `dedup_ids` | the roles for topics with homes, and their ids on other nodes |
 //! | `late_repeats` | finishing late messages whose retries a home has stored |
 //! | `disk_watch` | stepping down while the disk hangs or is full |

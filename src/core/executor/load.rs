@@ -155,7 +155,7 @@ impl<H: Host> Executor<'_, H> {
             return Ok(());
         };
         if topic.stored().lock().inactive_chapters().contains(&(chapter.name(), true)) {
-            return Ok(()); // only history
+            return Ok(()); // it has only finished messages
         }
         let disk = host.chapter_disk(chapter)?;
         let state = read_chapter_state(&disk)?.and_then(|bytes| ChapterState::decode(&bytes));

@@ -11,6 +11,7 @@ mod dropped;
 mod drops;
 mod files;
 mod pauses;
+mod replays;
 mod replicas;
 mod table_files;
 
@@ -21,8 +22,8 @@ use std::time::Duration;
 use grapevine_hooks::mutant;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{
-    Aspect, Comparison, Entry, PolicyText, Queue, RemoteSettings, SETTINGS_MAX, Section, Subject,
-    Value,
+    Aspect, Comparison, Entry, PolicyText, Queue, RemoteSettings, Replay, SETTINGS_MAX, Section,
+    Subject, Value,
 };
 use grapevine_storage::Lock;
 use parking_lot::Mutex;
@@ -58,6 +59,8 @@ pub enum Request {
     Empty,
     /// Delete it with its messages.
     Delete,
+    /// Give a channel its retained messages again. Nodes that lack the channel create it.
+    Replay(Replay),
 }
 
 /// Why a node does not take a request.
@@ -117,6 +120,7 @@ impl<H: Host> Executor<'_, H> {
             Request::Create => (Aspect::Creation, Value::Created),
             Request::Empty => (Aspect::Emptying, drops),
             Request::Delete => (Aspect::Deletion, drops),
+            Request::Replay(replay) => return self.record_replay(queue, replay),
         };
         self.record_and_follow(&queue.subject(aspect), value)
     }
@@ -293,6 +297,7 @@ impl<H: Host> Executor<'_, H> {
             Aspect::Emptying => self.follow_emptying(queue, cutoff()),
             Aspect::Deletion => self.follow_deletion(queue, cutoff()),
             Aspect::NodeDeletion => self.keep_delivered_topic(queue.topic()),
+            Aspect::Replay(requested_at) => self.follow_replay(queue, *requested_at),
             Aspect::Factor => {
                 self.host().factor_changed(queue.topic());
                 if let Some(topic) = self.host().topic_after_creation(queue.topic()) {
@@ -331,7 +336,7 @@ impl<H: Host> Executor<'_, H> {
         entry
     }
 
-    /// The same for an entry that has its version. Returns whether it is new.
+    /// Puts an entry that has its version into the table. Returns whether it is new.
     pub(crate) fn insert(self, subject: &Subject, entry: &Entry) -> bool {
         let now = self.host().now().mono;
         let is_new = self.host().replicator().merge_setting(now, subject, entry);

@@ -4,7 +4,9 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{ChapterUpdates, EndReason, Handover, KnownChapter, Now, Topic, Wakes};
+use grapevine_broker::{
+    ChapterUpdates, EndReason, Handover, KnownChapter, Now, Topic, Wakes, with_replays,
+};
 use grapevine_hooks::mutant;
 use grapevine_replication::{Aspect, Chapter, HomeRole, Input, Leaving, PauseScope, Queue, Value};
 use grapevine_storage::{Finished, Log, Position, Span};
@@ -89,14 +91,23 @@ impl<H: Host> Executor<'_, H> {
         // This comes first, so that a deletion of the topic finds the place of each chapter.
         self.places().set(chapter, Place::Topic(Arc::clone(topic)));
         topic.flags().set_replicated();
+
+        self.await_replays(topic, chapter, &known);
         let mut wakes = Wakes::default();
         let added =
             topic.stored().add_chapter(chapter.name(), log, known, self.host().now(), &mut wakes);
-        let created = added.inspect_err(|_| drop(self.places().remove(chapter)))?;
+        let created = added.inspect_err(|_| {
+            self.places().remove(chapter);
+            self.review_replay_waits(topic);
+        })?;
+
         let unfinished = self.change(topic, |core, _, wakes| {
             self.begin_channels(topic.name(), core, &created, PauseScope::AnyNode, wakes);
             core.unfinished_in(chapter.name())
         });
+        self.replay_arrived(topic, chapter);
+        self.review_replay_waits(topic);
+
         wakes.wake();
         self.host().channels_created(topic, &created);
         Ok(unfinished)
@@ -136,6 +147,9 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn apply_updates(self, chapter: &Chapter, done: &Finished) {
         let Some(topic) = self.places().topic_of(chapter) else { return };
         let created = self.change(&topic, |core, now, wakes| {
+            // What a channel has finished elsewhere may be from before its replay.
+            let whole = self.host().replicator().finished(chapter).map(|it| with_replays(done, it));
+            let done = whole.as_ref().unwrap_or(done);
             let created = core.apply_remote_progress(chapter.name(), done, now, wakes);
             self.begin_channels(topic.name(), core, &created, PauseScope::AnyNode, wakes);
             created

@@ -1,9 +1,9 @@
 //! The settings of the cluster: what operators have requested at one node, and all nodes follow.
 //!
-//! Policies, replication factors, pauses, and the creation, emptying and deletion of queues are
-//! entries of one table. Each node has all of it. Nodes merge their tables, in any order and as
-//! often as they like: of two entries for one subject the greater one wins. So a node that was away
-//! catches up from any other, and no request has to be repeated.
+//! Policies, replication factors, pauses, replays, and the creation, emptying and deletion of
+//! queues are entries of one table. Each node has all of it. Nodes merge their tables, in any order
+//! and as often as they like: of two entries for one subject the greater one wins. So a node that
+//! was away catches up from any other, and no request has to be repeated.
 //!
 //! An entry is ordered by its time, then by its node, and then by its value. A request gets a time
 //! after those of all entries that its node knows for the topic, whatever the clocks say. An
@@ -19,6 +19,7 @@ mod encoding;
 mod entry;
 mod horizon;
 mod queue;
+mod replay;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +36,7 @@ pub use self::encoding::{SECTION_BYTES_MAX, Section, decode_changes, encode_chan
 pub(crate) use self::encoding::{encode_node_request, node_request_of};
 pub use self::entry::{Aspect, Entry, PolicyText, Subject, Value};
 pub use self::queue::Queue;
+pub use self::replay::Replay;
 
 /// Most entries of the table. Those that are no longer in force are forgotten first, the oldest of
 /// them first. So many pauses just fit into the 4 MiB that version 0.2.0 reads.
@@ -178,7 +180,8 @@ impl ClusterSettings {
     pub fn is_deleted(&self, queue: &Queue) -> bool {
         let deleted_at = self.deleted_at(queue);
         let is_created_since = |(_, aspect, entry): (&Queue, Aspect, &Entry)| {
-            matches!(aspect, Aspect::Creation | Aspect::Recreation) && entry.at() > deleted_at
+            matches!(aspect, Aspect::Creation | Aspect::Recreation | Aspect::Replay(_))
+                && entry.at() > deleted_at
         };
         deleted_at > 0 && !self.within(queue).any(is_created_since)
     }
@@ -220,8 +223,8 @@ impl ClusterSettings {
         Some((subject, Entry::new(at, set.node(), Value::Factor(0))))
     }
 
-    /// The same for the factors that have outlived the deletion of their topic, as they do at a
-    /// node of version 0.3.0, or if they were set in a network partition.
+    /// The entries that end the factors which have outlived the deletion of their topic. That
+    /// happens at a node of version 0.3.0, or if they were set in a network partition.
     pub fn ends_of_orphaned_factors(&self) -> Vec<(Subject, Entry)> {
         let factors = self.iter().filter_map(|(subject, entry)| match subject {
             Subject::Queue(queue, Aspect::Factor) => Some((queue, entry)),

@@ -119,7 +119,7 @@ pub(crate) enum Payload<'a> {
     /// The sender's capacity for retained messages.
     Capacity(Capacity),
     /// Whether the sender has retained messages of the topic that the receiver has yet to get.
-    HasHistory(bool),
+    HasRetained(bool),
     /// For how long nodes have been away. Only for nodes that have announced [`ABSENCES_REVISION`].
     Absences(Vec<(NodeId, TimeAway)>),
 }

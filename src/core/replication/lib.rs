@@ -56,7 +56,6 @@
 //! | `export` | the chapters that a draining node makes of its unreplicated messages |
 //! | `retained` | where retained messages go |
 //! | `capacities` | which nodes have space for them |
-//! | `moving_history` | which nodes have yet to get them, so that replays wait |
 //! | `colocate` | keeping the chapters of an ordered topic on the same nodes |
 //! | `repair` | a lost list of channels, and when a salvage job runs |
 //! | `damage` | fetching damaged records from other replicas |
@@ -119,8 +118,8 @@ pub use capacity::{Capacity, Space};
 pub use chapter::{Chapter, ChapterState, Term};
 pub use cluster_settings::{
     Aspect, COMPARISON_BYTES_MAX, ClusterSettings, Compared, Comparison, ComparisonError, Entry,
-    PauseScope, PolicyText, Queue, REPLICAS_MAX, RemoteSettings, SECTION_BYTES_MAX, SETTINGS_MAX,
-    Section, Subject, Value, decode_changes, encode_changes,
+    PauseScope, PolicyText, Queue, REPLICAS_MAX, RemoteSettings, Replay, SECTION_BYTES_MAX,
+    SETTINGS_MAX, Section, Subject, Value, decode_changes, encode_changes,
 };
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep, Peers};

@@ -36,7 +36,6 @@ pub(crate) mod leave;
 mod liveness;
 #[cfg(test)]
 mod model_tests;
-pub(crate) mod moving_history;
 pub(crate) mod output_queue;
 pub(crate) mod primary;
 pub(crate) mod publish;
@@ -125,7 +124,7 @@ pub struct Replicator {
     /// The messages that topics had stored before their replication factor was raised from 1.
     unreplicated: BTreeMap<TopicName, Unreplicated>,
     /// The topics with a retention that have messages in no chapter.
-    unexported_history: BTreeSet<TopicName>,
+    unexported_retained: BTreeSet<TopicName>,
     /// Chapters with changes that other nodes may not know yet.
     unsent_updates: BTreeSet<Chapter>,
     /// Replicas that are being given another name. They take part in nothing else.
@@ -179,7 +178,7 @@ impl Replicator {
             awaiting_export: BTreeSet::new(),
             capacity: CapacityAccount::new(),
             unreplicated: BTreeMap::new(),
-            unexported_history: BTreeSet::new(),
+            unexported_retained: BTreeSet::new(),
             unsent_updates: BTreeSet::new(),
             diverged: BTreeMap::new(),
             homes: Homes::default(),
@@ -285,9 +284,6 @@ impl Replicator {
         // A stop with `-drain-on-stop` may follow a drain that is complete.
         self.set_drained(now, self.is_drained);
         self.announce_leaving();
-        for node in self.nodes_in_reach() {
-            self.announce_all_history(node);
-        }
     }
 
     fn retry_delivery(&mut self, now: Moment, chapter: &Chapter) {

@@ -143,7 +143,7 @@ impl DataPath {
     }
 }
 
-/// Has what is known of the chapter. A log that only this node keeps, as history, has none.
+/// Has what is known of the chapter. A log that only this node keeps has none.
 pub const CHAPTER_STATE_FILE: &str = "chapter.state";
 pub(crate) const CHAPTERS_DIR: &str = "chapters";
 /// The directories between a chapter and the data path, and that one.

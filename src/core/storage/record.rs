@@ -53,7 +53,7 @@ pub struct Record<'a> {
 }
 
 /// The position and the checksum of a record. The checksum covers its id and its time, so two logs
-/// that have the same record at one position have the same history up to there.
+/// that have the same record at one position have the same records up to there.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Fingerprint {
     /// Where the record begins.

@@ -35,6 +35,7 @@ const EPHEMERAL: u8 = 1;
 const NO_MESSAGE: u8 = 2;
 const FUTURE: u8 = 3;
 const FAILED: u8 = 4;
+/// Only a home of version 0.3.0 sends this.
 const MOVING: u8 = 5;
 
 /// The place at which a new channel begins, as the parameters `from` and `drop` give it.
@@ -131,8 +132,7 @@ pub(super) async fn at_home(registry: &Arc<Registry>, request: Request) -> Reply
         Err(SeekError::Ephemeral) => EPHEMERAL,
         Err(SeekError::NoMessage) => NO_MESSAGE,
         Err(SeekError::Future) => FUTURE,
-        Err(SeekError::Moving) => MOVING,
-        Err(error @ (SeekError::NoChannel | SeekError::DiskHangs | SeekError::Disk(_))) => {
+        Err(error) => {
             error!(topic = %request.topic, %error, "cannot create a channel for another node");
             FAILED
         }

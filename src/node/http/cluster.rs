@@ -69,6 +69,11 @@ async fn request(registry: &Arc<Registry>, query: &Query, request: Request) -> O
         None => Queue::new(topic_name(query)?, None),
         Some(_) => topic_and_channel(query).map(|(topic, it)| Queue::new(topic, Some(it)))?,
     };
+    record(registry, queue, request).await
+}
+
+/// Records a request about a queue that the cluster knows, and tells the other nodes.
+pub(super) async fn record(registry: &Arc<Registry>, queue: Queue, request: Request) -> Outcome {
     let is_pause = matches!(request, Request::Pause | Request::Resume);
     if queue.is_ephemeral() {
         let code = if is_pause { "EPHEMERAL_HAS_NO_CLUSTER_PAUSE" } else { "QUEUE_IS_EPHEMERAL" };
@@ -113,10 +118,15 @@ pub(super) fn answer_of(
     recorded: Option<Result<(), Refusal>>,
     if_full: &'static str,
 ) -> Result<(), ApiError> {
-    recorded.ok_or(ApiError::INTERNAL_ERROR)?.map_err(|refusal| match refusal {
+    recorded.ok_or(ApiError::INTERNAL_ERROR)?.map_err(|refusal| error_of(refusal, if_full))
+}
+
+/// The answer to a request that the executor has refused. `if_full`: the code for a full table.
+pub(super) fn error_of(refusal: Refusal, if_full: &'static str) -> ApiError {
+    match refusal {
         Refusal::TableIsFull => ApiError::bad_request(if_full),
         Refusal::Stopping => EXITING,
-    })
+    }
 }
 
 /// Whether the cluster has paused a queue.
@@ -143,7 +153,7 @@ pub(super) async fn release(registry: &Arc<Registry>, queue: Queue) {
     }
 }
 
-/// The same for a queue that is deleted at this node alone, if the names soon go with it.
+/// Releases a queue that is deleted at this node alone, if the names soon go with it.
 pub(super) async fn release_with_name(registry: &Arc<Registry>, queue: Queue) {
     let entries = registry.read_settings(|settings| settings.releases(&queue));
     let mut waiting = Vec::from_iter(entries.iter().filter_map(|(it, _)| it.queue().cloned()));

@@ -222,6 +222,7 @@ fn own_routes() -> Routes<Arc<Node>> {
         .post("/cluster/create", cluster::create)
         .post("/cluster/empty", cluster::empty_queue)
         .post("/cluster/delete", cluster::delete)
+        .post("/cluster/seek", replay::seek_in_cluster)
         .post("/cluster/sync", cluster::sync)
         .get("/topic/replicas", replicas::of_topic)
         .post("/topic/replicas", replicas::set_factor)

@@ -1,30 +1,70 @@
-//! `/channel/seek` moves a channel.
+//! `/channel/seek` moves a channel at one node, and `/cluster/seek` at all.
 
 use std::sync::Arc;
 
 use axum::extract::State;
 use data_encoding::BASE64;
+use grapevine_broker::Target;
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
+use grapevine_executor::Request;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
+use grapevine_replication::Queue;
 use http::Method;
 use tracing::error;
 
+use super::cluster;
 use super::topics::{CHANNEL_NOT_FOUND, topic_of_channel};
 use crate::Node;
+use crate::cluster_settings::share::{self, SHARE_WAIT};
+use crate::lookup::api::topic_and_channel;
 use crate::topic::{SeekError, SeekRequest};
 
 /// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel. `GET` only counts.
 pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Query) -> Outcome {
     let (topic, channel) = topic_of_channel(&node, &query)?;
+    let to = seek_request(&query)?;
+    let is_preview = method != Method::POST;
+    if !is_preview {
+        // A request must win against those that were made while this node was down.
+        node.registry.wait_for_settings().await;
+    }
+
+    let moved = task::blocking(move || topic.replay().seek(&channel, to, is_preview)).await;
+    let moved = moved.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| refusal(&error))?;
+    if !is_preview {
+        share::with_all(&node.registry, SHARE_WAIT).await;
+    }
+    Ok(json(&moved))
+}
+
+/// `POST /cluster/seek?topic=T&channel=C&to=...`: moves the channel at all nodes.
+pub(super) async fn seek_in_cluster(State(node): State<Arc<Node>>, query: Query) -> Outcome {
+    let (topic, channel) = topic_and_channel(&query)?;
+    let to = seek_request(&query)?;
+    let queue = Queue::new(topic, Some(channel.clone()));
+    if to.target == Target::Newest {
+        return cluster::record(&node.registry, queue, Request::Empty).await;
+    }
+
+    // Only the node that has a message knows when it was published.
+    let replay = match (to.target, node.registry.existing_topic(queue.topic())) {
+        (Target::Id(_), Some(topic)) => {
+            let searched = task::blocking(move || topic.replay().search(&channel, to)).await;
+            searched.map_err(|_| ApiError::INTERNAL_ERROR)?.map(|(_, replay)| replay)
+        }
+        _ => to.replay(None, wall_ns()),
+    };
+    let replay = replay.map_err(|error| refusal(&error))?;
+    cluster::record(&node.registry, queue, Request::Replay(replay)).await
+}
+
+/// The parameters `to` and `drop`.
+fn seek_request(query: &Query) -> Result<SeekRequest, ApiError> {
     let to = query.require("to", "MISSING_ARG_TO")?;
     let target = seek_target(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?;
-    let to = SeekRequest { target, drops: drops(&query)? };
-    topic.replay().await_history().await.map_err(|error| refusal(&error))?;
-    let moved = task::blocking(move || topic.replay().seek(&channel, to, method != Method::POST));
-    let moved = moved.await.map_err(|_| ApiError::INTERNAL_ERROR)?;
-    moved.map(|moved| json(&moved)).map_err(|error| refusal(&error))
+    Ok(SeekRequest { target, drops: drops(query)? })
 }
 
 /// The parameter `drop`: whether unfinished messages before a place go.
@@ -45,6 +85,7 @@ pub(super) fn refusal(error: &SeekError) -> ApiError {
         SeekError::Future => ApiError::bad_request("TIME_IS_IN_THE_FUTURE"),
         SeekError::Moving => ApiError::unavailable("RETAINED_MESSAGES_ARE_MOVING"),
         SeekError::DiskHangs => ApiError::unavailable("DISK_HANGS"),
+        SeekError::NotRecorded(refusal) => cluster::error_of(*refusal, "TOO_MANY_SETTINGS"),
         SeekError::Disk(error) => {
             error!(%error, "cannot read the log to move a channel");
             ApiError::INTERNAL_ERROR

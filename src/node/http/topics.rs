@@ -93,10 +93,13 @@ pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) 
     let to = SeekRequest { target, drops: drops(&query)? };
     let start = ChannelStart { from, drops: to.drops };
     if create_at_home(&node, &topic, &channel, Some(start)).await? == Created::AtHome {
+        // The home has recorded the replay, and must not be the only node that knows it.
+        share::with_all(&node.registry, SHARE_WAIT).await;
         topic.channels().create_for_client(&channel).await;
         return Ok(empty());
     }
     topic.replay().create_channel_at(channel, to).await.map_err(|error| refusal(&error))?;
+    share::with_all(&node.registry, SHARE_WAIT).await;
     Ok(empty())
 }
 

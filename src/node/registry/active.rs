@@ -21,7 +21,7 @@ pub(super) struct Usage {
     /// Bytes of segments.
     pub(super) disk_bytes: u64,
     /// Those of them that only retention keeps.
-    pub(super) history_bytes: u64,
+    pub(super) retained_bytes: u64,
 }
 
 impl Usage {
@@ -31,7 +31,7 @@ impl Usage {
             unfinished: backlog.unfinished,
             only_here: backlog.only_here,
             disk_bytes: topic.storage().disk_bytes(),
-            history_bytes: topic.storage().history_bytes(),
+            retained_bytes: topic.storage().retained_bytes(),
         }
     }
 
@@ -39,14 +39,14 @@ impl Usage {
         self.unfinished += other.unfinished;
         self.only_here += other.only_here;
         self.disk_bytes += other.disk_bytes;
-        self.history_bytes += other.history_bytes;
+        self.retained_bytes += other.retained_bytes;
     }
 
     const fn subtract(&mut self, other: Self) {
         self.unfinished -= other.unfinished;
         self.only_here -= other.only_here;
         self.disk_bytes -= other.disk_bytes;
-        self.history_bytes -= other.history_bytes;
+        self.retained_bytes -= other.retained_bytes;
     }
 }
 

@@ -67,11 +67,11 @@ impl Registry {
         self.disk_space.note_full(is_full, self.clock.moment());
         let after_exports = disk.map(|it| Disk { free: it.free.saturating_add(doubled), ..it });
         let bytes = self.disk_space.bytes_to_free(used.saturating_sub(doubled), after_exports);
-        let freed = self.give_up_history(bytes);
+        let freed = self.give_up_retained(bytes);
         // Retained messages that are about to be deleted are no reason to refuse publishes.
-        let history =
-            idle.history_bytes + topics.iter().map(|it| it.storage().history_bytes()).sum::<u64>();
-        self.disk_space.update(used.saturating_sub(freed.min(history)), disk);
+        let retained = idle.retained_bytes
+            + topics.iter().map(|it| it.storage().retained_bytes()).sum::<u64>();
+        self.disk_space.update(used.saturating_sub(freed.min(retained)), disk);
         self.disk_space.update_capacity(after_exports, freed);
         self.executor().review_capacity();
         if self.disk_space.is_low() || self.health.is_disk_full() {
@@ -91,7 +91,7 @@ impl Registry {
 
     /// Whether a topic keeps its retained messages on a full disk for now. Its home is about to
     /// move to a replica, and deleting them here would delete them there too.
-    pub(super) fn spares_history(&self, topic: &Topic) -> bool {
+    pub(super) fn spares_retained(&self, topic: &Topic) -> bool {
         let full_for = self.disk_space.full_since().map(|since| self.clock.moment().since(since));
         full_for.is_some_and(|time| time < self.replication.hang_timeout())
             && self.executor().home_role(topic.name()).is_home()
@@ -101,23 +101,23 @@ impl Registry {
 
     /// Deletes the oldest retained messages of all topics, until `bytes` are freed. Returns the
     /// bytes freed.
-    fn give_up_history(&self, bytes: u64) -> u64 {
+    fn give_up_retained(&self, bytes: u64) -> u64 {
         if bytes == 0 || self.policies().is_empty() {
             return 0;
         }
         let mut topics = self.all_topics();
-        topics.retain(|topic| !self.spares_history(topic));
-        let oldest = |index: usize| Some((topics[index].storage().oldest_history()?, index));
+        topics.retain(|topic| !self.spares_retained(topic));
+        let oldest = |index: usize| Some((topics[index].storage().oldest_retained()?, index));
         let mut by_age: BTreeSet<_> = (0..topics.len()).filter_map(oldest).collect();
         let mut freed = 0;
         while freed < bytes
             && let Some((_, index)) = by_age.pop_first()
         {
-            freed += topics[index].storage().give_up_history();
+            freed += topics[index].storage().give_up_retained();
             by_age.extend(oldest(index));
         }
         if freed > 0 {
-            self.disk_space.note_deleted_history();
+            self.disk_space.note_deleted_retained();
         }
         freed
     }

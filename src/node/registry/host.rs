@@ -79,7 +79,7 @@ impl Host for Registry {
         self.lacks_space() || !self.health.is_ok() && !self.health.is_hanging()
     }
 
-    fn capacity_for_history(&self) -> Capacity {
+    fn capacity_for_retained(&self) -> Capacity {
         self.disk_space.capacity()
     }
 

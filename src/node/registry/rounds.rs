@@ -41,7 +41,7 @@ impl Registry {
             }
         }
         let visit = |topic: &Arc<Topic>| {
-            if !topic.round(lacks_space && !self.spares_history(topic)) {
+            if !topic.round(lacks_space && !self.spares_retained(topic)) {
                 self.active.set_idle(topic);
             }
         };

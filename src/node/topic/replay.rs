@@ -2,21 +2,16 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use grapevine_broker::{Moved, Search, SearchFilter, Seek, Target};
+use grapevine_broker::{Moved, Search, SearchFilter, Seek, Stamp, Target};
+use grapevine_executor::{Refusal, Request};
 use grapevine_net::task;
 use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::SeekDocument;
-use tokio::time::{Instant, sleep};
-use tracing::info;
+use grapevine_replication::{Queue, Replay as ReplayRequest};
 
 use super::Topic;
 use super::dead_letters::letter_id;
-
-/// Longest time that a seek waits for retained messages to reach the node that replays them.
-const HISTORY_WAIT_MAX: Duration = Duration::from_secs(3);
-const HISTORY_CHECK_PERIOD: Duration = Duration::from_millis(20);
 
 /// Why a channel cannot move.
 #[derive(Debug, thiserror::Error)]
@@ -33,12 +28,15 @@ pub(crate) enum SeekError {
     /// No message was published at this time yet.
     #[error("the time is in the future")]
     Future,
-    /// Retained messages are on their way between nodes.
+    /// A home of version 0.3.0 refuses, because retained messages are on their way to it.
     #[error("retained messages are moving")]
     Moving,
     /// The node has stepped down.
     #[error("the disk hangs")]
     DiskHangs,
+    /// The node cannot record the replay.
+    #[error("{0}")]
+    NotRecorded(Refusal),
     /// The log cannot be read.
     #[error(transparent)]
     Disk(#[from] io::Error),
@@ -52,6 +50,29 @@ pub(crate) struct SeekRequest {
     pub(crate) drops: bool,
 }
 
+impl SeekRequest {
+    /// The replay as the cluster records it. `found` is the message that has the target's id, if
+    /// the target is one.
+    ///
+    /// # Errors
+    ///
+    /// The target is in the future, or its message was not found.
+    pub(crate) fn replay(self, found: Option<Stamp>, now: i64) -> Result<ReplayRequest, SeekError> {
+        let (timestamp, id) = match self.target {
+            Target::Oldest => (0, 0),
+            Target::Newest => unreachable!("a channel that goes to the end is emptied"),
+            Target::Time(at) if at > now => return Err(SeekError::Future),
+            Target::Time(at) => (at, 0),
+            Target::Message(first) => (first.timestamp, first.id),
+            Target::Id(id) => {
+                let found = found.filter(|found| found.id == id).ok_or(SeekError::NoMessage)?;
+                (found.timestamp, id)
+            }
+        };
+        Ok(ReplayRequest::new(timestamp, id, self.drops))
+    }
+}
+
 /// Shows a topic's messages, and moves its channels to other places in its logs.
 #[derive(Clone, Copy)]
 pub(crate) struct Replay<'a> {
@@ -61,21 +82,6 @@ pub(crate) struct Replay<'a> {
 impl<'a> Replay<'a> {
     pub(super) const fn new(topic: &'a Arc<Topic>) -> Self {
         Self { topic }
-    }
-
-    /// Waits until a replay would get all retained messages of this node. After a start or a
-    /// handover, that takes a few round trips, unless many are left to copy.
-    pub(crate) async fn await_history(self) -> Result<(), SeekError> {
-        self.check_disk()?;
-        let registry = &self.topic.registry;
-        let deadline = Instant::now() + HISTORY_WAIT_MAX;
-        while registry.executor().would_replay_miss_chapters(self.topic.name()) {
-            if Instant::now() >= deadline {
-                return Err(SeekError::Moving);
-            }
-            sleep(HISTORY_CHECK_PERIOD).await;
-        }
-        Ok(())
     }
 
     /// Fails if this node has stepped down. Other nodes have then taken its replicated messages
@@ -107,7 +113,7 @@ impl<'a> Replay<'a> {
         stepping.await.map_err(io::Error::other)?
     }
 
-    /// Moves a channel, or only counts what that would do.
+    /// Moves a channel at this node, or only counts what that would do.
     ///
     /// # Errors
     ///
@@ -118,48 +124,62 @@ impl<'a> Replay<'a> {
         to: SeekRequest,
         is_preview: bool,
     ) -> Result<SeekDocument, SeekError> {
+        self.check_disk()?;
         let dropped = self.topic.channels().unfinished(channel).ok_or(SeekError::NoChannel)?;
-        let seek = self.search(channel, to)?;
-        let moved = match (to.target, is_preview) {
-            (Target::Newest, _) => (is_preview || self.topic.channels().empty(channel))
-                .then_some(Moved { dropped, ..Moved::default() }),
-            (_, true) => self.topic.core.lock().preview(channel, &seek),
-            (_, false) => {
-                self.topic.change(|core, now, wakes| core.seek(channel, &seek, now, wakes))
+        if to.target == Target::Newest {
+            if !is_preview {
+                self.empty(channel)?;
             }
-        };
+            return Ok(SeekDocument { dropped, ..SeekDocument::default() });
+        }
+
+        let (seek, replay) = self.search(channel, to)?;
+        let moved = self.topic.core.lock().preview(channel, &seek);
         let Moved { again, dropped, waiting } = moved.ok_or(SeekError::NoChannel)?;
         if !is_preview {
-            self.topic.storage().save();
-            info!(topic = %self.topic.name, %channel, again, dropped, waiting, "channel moved");
+            let executor = self.topic.registry.executor();
+            executor
+                .replay_at_node(&self.queue(channel), replay)
+                .map_err(SeekError::NotRecorded)?;
         }
         let timestamp = seek.found().map_or(0, |found| found.timestamp);
         Ok(SeekDocument { again, dropped, waiting, timestamp })
     }
 
-    /// Finds the place for a channel. The topic's lock is free between two steps.
-    fn search(self, channel: &ChannelName, to: SeekRequest) -> Result<Seek, SeekError> {
-        let target = to.target;
-        let mut seek = Seek::new(target, to.drops);
-        let now = self.topic.now();
-        match target {
-            Target::Newest => return Ok(seek),
-            Target::Time(at) if at > now.wall => return Err(SeekError::Future),
-            _ if channel.is_ephemeral() || self.topic.name.is_ephemeral() => {
-                return Err(SeekError::Ephemeral);
-            }
-            Target::Oldest | Target::Time(_) | Target::Id(_) => {}
+    fn empty(self, channel: &ChannelName) -> Result<(), SeekError> {
+        if !self.topic.channels().empty(channel) {
+            return Err(SeekError::NoChannel);
         }
-        while !self.topic.core.lock().search(&mut seek, now)? {}
-        match target {
-            Target::Id(id) if seek.found().is_none_or(|found| found.id != id) => {
-                Err(SeekError::NoMessage)
-            }
-            _ => Ok(seek),
-        }
+        self.topic.storage().save();
+        Ok(())
     }
 
-    /// Creates a channel that begins at a place. One that exists stays where it is.
+    fn queue(self, channel: &ChannelName) -> Queue {
+        Queue::new(self.topic.name.clone(), Some(channel.clone()))
+    }
+
+    /// Finds the place for a replay among this node's messages. The topic's lock is free between
+    /// two steps.
+    ///
+    /// # Errors
+    ///
+    /// There is no such place.
+    pub(crate) fn search(
+        self,
+        channel: &ChannelName,
+        to: SeekRequest,
+    ) -> Result<(Seek, ReplayRequest), SeekError> {
+        if self.queue(channel).is_ephemeral() {
+            return Err(SeekError::Ephemeral);
+        }
+        let mut seek = Seek::new(to.target, to.drops);
+        let now = self.topic.now();
+        while !self.topic.core.lock().search(&mut seek, now)? {}
+        let replay = to.replay(seek.found(), now.wall)?;
+        Ok((seek, replay))
+    }
+
+    /// Creates a channel that begins at a place, on all nodes. One that exists stays where it is.
     ///
     /// # Errors
     ///
@@ -170,24 +190,46 @@ impl<'a> Replay<'a> {
         to: SeekRequest,
     ) -> Result<(), SeekError> {
         self.check_disk()?;
+        // A request must win against those that were made while this node was down.
+        self.topic.registry.wait_for_settings().await;
         self.topic.unlocked().await;
         if self.topic.channels().contains(&channel) {
             return Ok(());
         }
-        // The chapters that arrive meanwhile may create the channel, which still needs its place.
-        self.await_history().await?;
+
         let topic = Arc::clone(self.topic);
         let placed = task::blocking(move || topic.replay().place_channel(&channel, to)).await;
         placed.map_err(io::Error::other)?
     }
 
     fn place_channel(self, channel: &ChannelName, to: SeekRequest) -> Result<(), SeekError> {
-        match self.search(channel, to) {
-            // The message may still wait in the topic, for its first channel.
-            Err(SeekError::NoMessage) if self.topic.channels().consuming().is_empty() => {}
-            searched => drop(searched?),
+        if to.target == Target::Newest {
+            self.topic.channels().create(channel);
+            return self.empty(channel);
         }
-        self.topic.channels().create(channel);
-        self.seek(channel, to, false).map(drop)
+
+        let registry = &self.topic.registry;
+        let is_at_others = registry
+            .cluster()
+            .view()
+            .channels(&self.topic.name)
+            .iter()
+            .any(|it| it == channel.as_str());
+        let (_, replay) = match self.search(channel, to) {
+            // The message may still wait in the topic, for its first channel.
+            Err(SeekError::NoMessage) if self.topic.channels().consuming().is_empty() => {
+                self.topic.channels().create(channel);
+                self.search(channel, to)?
+            }
+            searched => searched?,
+        };
+
+        // The replay creates the channel. At nodes that have it already, it must not move.
+        let recorded = if is_at_others {
+            registry.executor().replay_at_node(&self.queue(channel), replay)
+        } else {
+            registry.executor().request(&self.queue(channel), Request::Replay(replay))
+        };
+        recorded.map_err(SeekError::NotRecorded)
     }
 }

@@ -100,19 +100,19 @@ impl<'a> Storage<'a> {
     }
 
     /// Bytes of finished messages that only retention keeps.
-    pub(crate) fn history_bytes(self) -> u64 {
-        self.core.lock().history_bytes()
+    pub(crate) fn retained_bytes(self) -> u64 {
+        self.core.lock().retained_bytes()
     }
 
     /// The id of the oldest of those messages.
-    pub(crate) fn oldest_history(self) -> Option<u64> {
-        self.core.lock().oldest_history()
+    pub(crate) fn oldest_retained(self) -> Option<u64> {
+        self.core.lock().oldest_retained()
     }
 
     /// Lets the next round remove the oldest file of those messages. Returns its bytes.
-    pub(crate) fn give_up_history(self) -> u64 {
+    pub(crate) fn give_up_retained(self) -> u64 {
         self.core.touch();
-        self.core.lock().give_up_history()
+        self.core.lock().give_up_retained()
     }
 
     /// Whether the next round has something to do.

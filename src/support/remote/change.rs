@@ -1,4 +1,4 @@
-//! Creates, pauses, resumes, empties or deletes a queue on all nodes.
+//! Creates, pauses, resumes, moves, empties or deletes a queue on all nodes.
 //!
 //! One node records the change in the cluster's settings, from which nodes that are down catch up.
 //! Each running member then confirms that it has applied the change. Such a node must not get
@@ -19,6 +19,7 @@ use grapevine_protocol::is_ephemeral;
 use self::record::Record;
 use self::rollout::Rollout;
 use crate::fan_out::{Replies, Timeout};
+use crate::replay::Place;
 use crate::servers::{Servers, Unanswered, query_of};
 use crate::survey::STATS;
 
@@ -35,6 +36,8 @@ pub enum Operation {
     Empty,
     /// Removes it with its messages and its name.
     Delete,
+    /// Moves a channel to the place that [`QueueRequest::to`] names.
+    Seek,
 }
 
 impl Operation {
@@ -55,6 +58,7 @@ impl Operation {
             Self::Resume => "unpause",
             Self::Empty => "empty",
             Self::Delete => "delete",
+            Self::Seek => "seek",
         }
     }
 }
@@ -96,12 +100,25 @@ pub struct QueueRequest<'a> {
     operation: Operation,
     topic: &'a str,
     channel: Option<&'a str>,
+    /// Where a seek goes.
+    place: Option<&'a Place>,
 }
 
 impl<'a> QueueRequest<'a> {
     /// A request for `topic` itself, or for its `channel`.
     pub const fn new(operation: Operation, topic: &'a str, channel: Option<&'a str>) -> Self {
-        Self { operation, topic, channel }
+        Self { operation, topic, channel, place: None }
+    }
+
+    /// This request with the place of a seek, if it is one.
+    #[must_use]
+    pub const fn to(self, place: Option<&'a Place>) -> Self {
+        Self { place, ..self }
+    }
+
+    /// Whether unfinished messages may be gone afterwards.
+    pub fn drops_messages(self) -> bool {
+        self.operation.drops_messages() || self.place.is_some_and(Place::drops)
     }
 
     /// What the change would do at each of `hosts`. `None`: the node does not have the queue.
@@ -110,6 +127,10 @@ impl<'a> QueueRequest<'a> {
         servers: &Servers,
         hosts: &[String],
     ) -> Replies<Option<SeekDocument>> {
+        if let Some(place) = self.place {
+            let steps = place.plan(servers, hosts, &self.names()).await;
+            return steps.into_iter().map(|step| (step.node, step.preview.map(Some))).collect();
+        }
         let path = format!("{STATS}&{}", self.query());
         let replies = servers.get_all::<StatsDocument>(hosts, &path, Timeout::Full).await;
         let counted = replies.into_iter().map(|(node, it)| (node, it.map(|it| self.count(&it))));
@@ -121,7 +142,7 @@ impl<'a> QueueRequest<'a> {
         // The cluster's routes count nothing, so messages are counted before they are dropped. A
         // pause does not wait for that.
         let mut previews = Vec::new();
-        if self.operation.drops_messages() {
+        if self.operation.drops_messages() || self.operation == Operation::Seek {
             previews = self.preview(servers, &targets.hosts).await;
         }
         let record = Record::make(self, servers, &targets.coordinators).await;
@@ -163,8 +184,13 @@ impl<'a> QueueRequest<'a> {
         })
     }
 
-    fn query(self) -> String {
+    /// The parameters that name the queue.
+    fn names(self) -> String {
         query_of(&[("topic", self.topic), ("channel", self.channel.unwrap_or_default())])
+    }
+
+    fn query(self) -> String {
+        self.place.map_or_else(|| self.names(), |place| place.query(&self.names()))
     }
 
     /// The request for one nsqd or nsqlookupd.

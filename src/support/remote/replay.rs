@@ -1,4 +1,4 @@
-//! Moves a channel on all its nodes, for `grapevine seek` and the web admin.
+//! The place to which `grapevine seek` and the web admin move a channel.
 
 use grapevine_broker::Target;
 use grapevine_clock::wall_ns;
@@ -13,28 +13,58 @@ use crate::step::Step;
 /// The answer of a node that has no message with an id.
 const NO_MESSAGE: &str = "MESSAGE_NOT_FOUND";
 
-/// Asks `nodes` what a move to the place `to` would do. `query` has all other parameters.
-///
-/// Only one node has the message with an id. The others go to the time of its publish.
-pub async fn plan(servers: &Servers, nodes: &[String], query: &str, to: &str) -> Vec<Step> {
-    let ask = async |nodes: &[String], to: &str| {
-        let path = format!("/channel/seek?{query}&to={}", escaped(to));
+/// Where a channel is moved to.
+#[derive(Clone, Debug)]
+pub struct Place {
+    to: String,
+    drops: bool,
+}
+
+impl Place {
+    /// The place that a user has written. With `drops`, unfinished messages before it are dropped.
+    pub fn new(to: &str, drops: bool) -> Self {
+        match seek_target(to, wall_ns()) {
+            // The time is in the user's zone, whatever zone the nodes are in.
+            Some(Target::Time(at)) if duration(to).is_err() => Self { to: time(at), drops },
+            Some(Target::Newest) => Self { to: to.to_owned(), drops: true },
+            _ => Self { to: to.to_owned(), drops },
+        }
+    }
+
+    pub(crate) const fn drops(&self) -> bool {
+        self.drops
+    }
+
+    /// All parameters of a seek of the channel that `names` has.
+    pub(crate) fn query(&self, names: &str) -> String {
+        format!("{names}&drop={}&to={}", self.drops, escaped(&self.to))
+    }
+
+    /// Asks `nodes` what a move to this place would do to the channel that `names` has.
+    ///
+    /// Only one node has the message with an id. The others go to the time of its publish.
+    pub(crate) async fn plan(&self, servers: &Servers, nodes: &[String], names: &str) -> Vec<Step> {
+        let mut steps = self.ask(servers, nodes, names).await;
+        let Some(found) = steps.iter().find_map(|it| it.preview.clone().ok()) else { return steps };
+
+        // A node may have the topic without this channel.
+        steps.retain(|step| !is_refused(step, "CHANNEL_NOT_FOUND"));
+
+        let lacking = steps.extract_if(.., |step| is_refused(step, NO_MESSAGE));
+        let lacking = Vec::from_iter(lacking.map(|step| step.node));
+        let by_time = Self { to: time(found.timestamp), drops: self.drops };
+        steps.extend(by_time.ask(servers, &lacking, names).await);
+        steps
+    }
+
+    async fn ask(&self, servers: &Servers, nodes: &[String], names: &str) -> Vec<Step> {
+        let path = format!("/channel/seek?{}", self.query(names));
         Step::at_each(servers.get_all(nodes, &path, Timeout::Full).await, &path, Some)
-    };
-    // All nodes go to the same time, also if their zones differ.
-    let to = match seek_target(to, wall_ns()) {
-        Some(Target::Time(at)) if duration(to).is_err() => time(at),
-        _ => to.to_owned(),
-    };
-    let mut moves = ask(nodes, &to).await;
-    let Some(found) = moves.iter().find_map(|it| it.preview.clone().ok()) else { return moves };
-    let lacks =
-        |it: &mut Step, reason| it.preview.as_ref().is_err_and(|error| error.reason == reason);
-    // A node may have the topic without this channel.
-    moves.retain_mut(|it| !lacks(it, "CHANNEL_NOT_FOUND"));
-    let others = Vec::from_iter(moves.extract_if(.., |it| lacks(it, NO_MESSAGE)).map(|it| it.node));
-    moves.extend(ask(&others, &time(found.timestamp)).await);
-    moves
+    }
+}
+
+fn is_refused(step: &Step, reason: &str) -> bool {
+    step.preview.as_ref().is_err_and(|error| error.reason == reason)
 }
 
 fn time(nanos: i64) -> String {

@@ -145,7 +145,7 @@ impl RequestLedger {
     pub(crate) fn is_topic_gone(&self, topic: u32) -> bool {
         let last = self.made.iter().rfind(|it| match it.request {
             Request::Delete => it.topic == topic && it.channel.is_none(),
-            Request::Create => it.topic == topic,
+            Request::Create | Request::Replay(_) => it.topic == topic,
             Request::Pause | Request::Resume | Request::Empty => false,
         });
         topic == QUIET_TOPIC && last.is_some_and(|it| it.request == Request::Delete)

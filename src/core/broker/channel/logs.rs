@@ -194,19 +194,28 @@ impl Channel {
         if self.cursors.take(log_id).is_some() {
             self.is_dirty = true;
         }
-        if self.pending.places().floor(log_id).is_none() {
-            return;
+        if self.pending.places().floor(log_id).is_some() {
+            self.withdraw(|pending| pending.log_id == log_id, wakes);
         }
+    }
+
+    /// Forgets the selected pending messages, also if they are in flight. All others stay with
+    /// their consumers.
+    pub(crate) fn withdraw(
+        &mut self,
+        is_selected: impl Fn(&PendingMessage) -> bool,
+        wakes: &mut Wakes,
+    ) {
         let in_flight = self.pending.in_flight().sorted().into_iter();
-        let of_log = in_flight.filter(|entry| entry.pending.log_id == log_id);
-        for (id, by) in Vec::from_iter(of_log.map(|entry| (entry.pending.id, entry.consumer))) {
+        let selected = in_flight.filter(|entry| is_selected(&entry.pending));
+        for (id, by) in Vec::from_iter(selected.map(|entry| (entry.pending.id, entry.consumer))) {
             self.exhausted.remove(&id);
             if self.pending.take(id, by).is_ok() {
                 self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
                 self.is_dirty = true;
             }
         }
-        self.drop_waiting(|pending| pending.log_id == log_id);
+        self.drop_waiting(is_selected);
     }
 
     /// Takes the finished records and the attempts that the replicas do not know yet, by chapter.

@@ -140,7 +140,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Whether the topic has a retention, and any of its messages have yet to be exported.
-    pub fn has_unexported_history(&mut self, now: Now) -> bool {
+    pub fn has_unexported_retained(&mut self, now: Now) -> bool {
         self.retains_in_chapters() && self.unexported() > 0 || self.retained_range(now).is_some()
     }
 
@@ -257,6 +257,10 @@ impl<D: Disk> Topic<D> {
         };
         if is_retained && self.retains_in_chapters() {
             known.channels.insert(Reader::Retention, Ranges::new());
+        }
+        // The originals have had these replays. A list without readers must stay empty.
+        if self.retains_in_chapters() && !known.channels.is_empty() {
+            known.channels.extend(self.replays.earlier());
         }
         Some(known)
     }

@@ -20,6 +20,7 @@ use crate::chapter::{ChapterInfo, ListedChannel, Role};
 use crate::chapters::Purpose;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
+use crate::replay_marks::replays_of;
 use crate::topic::{Topic, Wakes};
 use crate::topic_log::{DeferredPublish, TopicLog};
 
@@ -156,7 +157,7 @@ impl<D: Disk> Searched<D> {
 
 /// The position of the record `seq`, or of the damage that has destroyed it. It reads one file up
 /// to that place.
-fn find_record<D: Disk>(log: &mut Log<D>, seq: u64) -> io::Result<Position> {
+pub(super) fn find_record<D: Disk>(log: &mut Log<D>, seq: u64) -> io::Result<Position> {
     let firsts = log.segments().into_iter().map(|segment| segment.first);
     let mut found =
         firsts.take_while(|first| first.seq <= seq).last().unwrap_or_default().max(log.start());
@@ -207,11 +208,20 @@ impl<D: Disk> Topic<D> {
     /// Forgets those positions for the channels that have a replay in `known`. Another primary may
     /// have begun it since the journal was written.
     pub fn forget_replayed_positions(&mut self, name: ChapterName, known: &KnownChapter) {
-        let Some(id) = self.chapters.inactive_id(name) else { return };
-        for (name, channel) in &mut self.channels {
-            if !crate::replay_marks::replays_of(&known.channels, name).is_empty() {
-                channel.set_inactive(id, None);
+        for (channel, _) in known.listed() {
+            let replays = replays_of(&known.channels, channel);
+            if replays.iter().any(|replay| known.channels[replay] != Ranges::all()) {
+                self.forget_position(name, channel);
             }
+        }
+    }
+
+    /// Forgets the position that the journal has for one channel in an inactive chapter.
+    pub(crate) fn forget_position(&mut self, name: ChapterName, channel: &str) {
+        if let Some(id) = self.chapters.inactive_id(name)
+            && let Some(channel) = self.channels.get_mut(channel)
+        {
+            channel.set_inactive(id, None);
         }
     }
 

@@ -54,7 +54,7 @@ impl<D: Disk> Topic<D> {
             let was_ordered = channel.is_ordered();
             let has_waited_for_answers = channel.waits_for_answers();
             let rules = self.limits.apply_to_channel(&self.name, name);
-            channel.set_rules(rules, &self.settings, must_wait);
+            channel.set_rules(rules, &self.settings, must_wait || self.replays.is_waiting(name));
             if channel.is_ordered() && (change.has_new_key || !was_ordered) {
                 channel.check_pending_keys(self.keys.check());
             }

@@ -76,7 +76,7 @@ pub trait ReplicationHandle<D: Disk> {
     /// How many nodes have a chapter up to `end`, or `None` if it is finished and forgotten.
     fn replica_count(&self, chapter: ChapterName, end: Position) -> Option<usize>;
 
-    /// The same, with the replicas on absent nodes that are expected to return.
+    /// How many nodes have a chapter up to `end`, with absent ones that are expected to return.
     fn replica_count_with_absent(&self, chapter: ChapterName, end: Position) -> Option<usize> {
         self.replica_count(chapter, end)
     }
@@ -125,7 +125,8 @@ impl<D: Disk> Topic<D> {
         let (name, mut log) = replication.begin(&new)?;
         log.set_replicated(true);
         let id = self.next_log_id(purpose);
-        let chapter = ChapterInfo::begun(name, new.listed, began_as_backlog);
+        let mut chapter = ChapterInfo::begun(name, new.listed, began_as_backlog);
+        self.replays.mark_new(&mut chapter);
         self.logs.insert(id, TopicLog::new(log, Position::default(), Some(chapter)));
         self.chapters.open(purpose, id);
         Ok(id)
@@ -272,14 +273,16 @@ impl<D: Disk> Topic<D> {
         // If this process was restored from a snapshot, other nodes may know that its compaction
         // has ended. The old records are then finished, but their messages are not.
         let compacting = self.moves.seqs_of_last(id);
-        if let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) {
-            for (reader, done) in finished {
-                match reader {
-                    Reader::Retention => chapter.apply_remote_retention(done),
-                    Reader::Replay(_) => chapter.apply_remote_replay(reader),
-                    Reader::Channel(_) | Reader::Backlog | Reader::Assumed | Reader::Unknown(_) => {
-                    }
-                }
+        if let Some(done) = finished.get(&Reader::Retention)
+            && let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut())
+        {
+            chapter.apply_remote_retention(done);
+        }
+
+        // Replays come before their channels, which then skip what was replayed elsewhere.
+        for (reader, done) in finished {
+            if let Reader::Replay(mark) = reader {
+                self.adopt_replay(id, *mark, done, now, wakes);
             }
         }
 

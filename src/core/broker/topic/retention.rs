@@ -40,8 +40,8 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn retained_from(&mut self, id: LogId, floor: Position, now: Now) -> Position {
         mutant!(IgnoresRetention, return floor);
         let Some(log) = self.logs.get_mut(id) else { return floor };
-        let is_history = !id.is_compacted() && log.role() != Some(Role::Demoted);
-        let Some(time) = self.limits.rules().retention.filter(|_| is_history && !self.is_disk_full)
+        let may_retain = !id.is_compacted() && log.role() != Some(Role::Demoted);
+        let Some(time) = self.limits.rules().retention.filter(|_| may_retain && !self.is_disk_full)
         else {
             log.retention.from = None;
             return floor;
@@ -101,7 +101,7 @@ impl<D: Disk> Topic<D> {
 
     /// The chapters that other nodes have forgotten, but should retain. They were finished before
     /// the topic had a retention, or under release 0.2.0.
-    pub fn history_to_replicate(&mut self, now: Now) -> Vec<ChapterName> {
+    pub fn retained_to_replicate(&mut self, now: Now) -> Vec<ChapterName> {
         if !self.retains_in_chapters() {
             return Vec::new();
         }
@@ -117,12 +117,13 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The entries of a new state for such a chapter. Its channels have finished all records.
-    pub fn entries_of_history(&self, name: ChapterName) -> Option<Finished> {
+    pub fn readers_of_retained(&self, name: ChapterName) -> Option<Finished> {
         let log = self.logs.get(self.logs.id_of(name)?)?;
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
         let finished = Ranges::below(log.records.end().seq);
         let mut entries = Finished::from_iter(durable.map(|it| (Reader::of(it), finished.clone())));
         entries.insert(Reader::Retention, Ranges::below(log.records.start().seq));
+        entries.extend(log.chapter.as_ref()?.replays.all_finished());
         (log.role() == Some(Role::LocalOnly)).then_some(entries)
     }
 
@@ -137,11 +138,11 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Bytes of finished messages that only retention keeps.
-    pub fn history_bytes(&self) -> u64 {
+    pub fn retained_bytes(&self) -> u64 {
         let kept = self.logs.iter().filter(|(_, log)| log.retention.from.is_some());
         let bytes = kept.filter_map(|(id, log)| {
             let first = log.records.segments().first()?.first;
-            Some(log.history_end(self.floor(id)).offset.saturating_sub(first.offset))
+            Some(log.retained_end(self.floor(id)).offset.saturating_sub(first.offset))
         });
         bytes.sum()
     }
@@ -154,14 +155,14 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The id of the oldest message that only retention keeps. Ids grow with time in all topics.
-    pub fn oldest_history(&mut self) -> Option<u64> {
-        self.oldest_history_file().map(|(message, ..)| message)
+    pub fn oldest_retained(&mut self) -> Option<u64> {
+        self.oldest_retained_file().map(|(message, ..)| message)
     }
 
     /// Allows the oldest retained file to be removed once all its messages are finished. Returns
     /// its size in bytes.
-    pub fn give_up_history(&mut self) -> u64 {
-        let Some((_, id, oldest)) = self.oldest_history_file() else { return 0 };
+    pub fn give_up_retained(&mut self) -> u64 {
+        let Some((_, id, oldest)) = self.oldest_retained_file() else { return 0 };
         let Some(log) = self.logs.get_mut(id) else { return 0 };
         log.retention.given_up = oldest.end;
         log.allow_removal_up_to(oldest.end);
@@ -189,7 +190,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The oldest retained file, with the id of its first message and the id of its log.
-    fn oldest_history_file(&mut self) -> Option<(u64, LogId, SegmentInfo)> {
+    fn oldest_retained_file(&mut self) -> Option<(u64, LogId, SegmentInfo)> {
         let ids = self.logs.oldest_first(|_, log| log.retention.from.is_some());
         let files = ids.into_iter().filter_map(|id| {
             let floor = self.floor(id);
@@ -198,7 +199,7 @@ impl<D: Disk> Topic<D> {
             let oldest = log.records.segments().into_iter().find(|segment| segment.end > from)?;
             let stamp = first_at(&mut log.records, oldest.first, &mut log.retention.oldest);
             let message = stamp.map_or(0, |stamp| stamp.id);
-            (oldest.first < log.history_end(floor)).then_some((message, id, oldest))
+            (oldest.first < log.retained_end(floor)).then_some((message, id, oldest))
         });
         files.min_by_key(|(message, ..)| *message)
     }
@@ -233,7 +234,7 @@ impl<D: Disk> TopicLog<D> {
     }
 
     /// Where the files end that only retention keeps. All messages before `floor` are finished.
-    fn history_end(&self, floor: Position) -> Position {
+    fn retained_end(&self, floor: Position) -> Position {
         let is_retained = self.chapter.as_ref().is_some_and(ChapterInfo::is_retained);
         if is_retained { floor } else { self.free_below(floor) }
     }
@@ -315,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn history_frees_disk_space_file_by_file_and_unfinished_messages_stay() {
+    fn retained_messages_free_disk_space_file_by_file_and_unfinished_messages_stay() {
         let disk = MemoryDisk::default();
         let mut topic = topic_on(&disk);
         let ids = IdSource::new(1, 0);
@@ -326,12 +327,12 @@ mod tests {
         publish_at(&mut topic, &ids, &["waits"], NOW);
         save(&mut topic, NOW);
         let files = topic.logs.own.records.segments().len();
-        assert!(topic.give_up_history() > 0);
+        assert!(topic.give_up_retained() > 0);
         save(&mut topic, NOW);
         assert_eq!(topic.logs.own.records.segments().len(), files - 1);
-        while topic.give_up_history() > 0 {}
+        while topic.give_up_retained() > 0 {}
         save(&mut topic, NOW);
-        assert_eq!((topic.logs.own.records.segments().len(), topic.oldest_history()), (1, None));
+        assert_eq!((topic.logs.own.records.segments().len(), topic.oldest_retained()), (1, None));
         assert_eq!(drain(&mut topic, "c", NOW), ["waits"]);
     }
 

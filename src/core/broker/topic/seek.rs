@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{ChapterName, Disk, LogId, Position, Ranges, Record};
+use grapevine_storage::{ChapterName, Disk, LogId, Position, Ranges, Record, ReplayMark};
 
 use crate::Channel;
 use crate::chapter::{ChapterInfo, Role};
@@ -31,16 +31,29 @@ pub enum Target {
     Time(i64),
     /// The message with this id, or the first one after it.
     Id(u64),
+    /// The first message that is not older than this one: by its time, and then by its id. Unlike
+    /// an id alone, this is a place among the messages of all nodes.
+    Message(Stamp),
+}
+
+/// The logs of a topic that a seek moves a channel in.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Coverage {
+    /// All that the topic has now.
+    AllLogs,
+    /// One chapter, which has arrived after the request.
+    Chapter(ChapterName),
 }
 
 impl Target {
     /// Whether a message comes before the target.
-    const fn is_after(self, message: Stamp) -> bool {
+    fn is_after(self, message: Stamp) -> bool {
         match self {
             Self::Oldest => false,
             Self::Newest => true,
             Self::Time(at) => message.timestamp < at,
             Self::Id(first) => message.id < first,
+            Self::Message(first) => (message.timestamp, message.id) < (first.timestamp, first.id),
         }
     }
 }
@@ -53,6 +66,9 @@ const STEP_BYTES_MAX: u64 = 256 << 10;
 pub struct Seek {
     target: Target,
     drops: bool,
+    /// Set for a replay that the cluster has recorded. No chapter gets that twice.
+    mark: Option<ReplayMark>,
+    coverage: Coverage,
     searches: BTreeMap<LogId, Search>,
 }
 
@@ -82,7 +98,38 @@ impl Seek {
     /// `drops`, or for [`Target::Newest`].
     pub fn new(target: Target, drops: bool) -> Self {
         let drops = drops || target == Target::Newest;
-        Self { target, drops, searches: BTreeMap::new() }
+        Self { target, drops, mark: None, coverage: Coverage::AllLogs, searches: BTreeMap::new() }
+    }
+
+    /// Creates the seek for a replay that the cluster has recorded. It leaves out the chapters that
+    /// have its `mark` already.
+    pub fn recorded(target: Target, drops: bool, mark: ReplayMark, coverage: Coverage) -> Self {
+        Self { mark: Some(mark), coverage, ..Self::new(target, drops) }
+    }
+
+    /// Ends the search in a log whose position is known.
+    pub(super) fn set_found(&mut self, id: LogId, from: Position) {
+        self.searches.insert(id, Search { from, until: u64::MAX, is_over: true, found: None });
+    }
+
+    /// Ends the search in a log that cannot be read. The channel goes to where that has got, which
+    /// is not behind the target.
+    pub fn skip_unreadable(&mut self) {
+        for search in self.searches.values_mut() {
+            search.is_over = true;
+        }
+    }
+
+    /// Whether the channel may move in this log.
+    fn covers<D: Disk>(&self, id: LogId, log: &TopicLog<D>) -> bool {
+        let Some(chapter) = &log.chapter else {
+            return !id.is_compacted() && self.coverage == Coverage::AllLogs;
+        };
+        let has_had_it = self.mark.is_some_and(|mark| chapter.replays.contains(mark));
+        if id.is_compacted() || chapter.role == Role::Demoted || has_had_it {
+            return false;
+        }
+        self.coverage == Coverage::AllLogs || self.coverage == Coverage::Chapter(chapter.name)
     }
 
     /// The id and the publish time of the first message at the position that was found.
@@ -111,7 +158,7 @@ impl<D: Disk> Topic<D> {
     pub fn search(&mut self, seek: &mut Seek, now: Now) -> io::Result<bool> {
         let is_searched = |id: LogId, log: &TopicLog<D>| {
             let is_over = seek.searches.get(&id).is_some_and(|search| search.is_over);
-            !is_over && !id.is_compacted() && log.role() != Some(Role::Demoted)
+            !is_over && seek.covers(id, log)
         };
         let retains_in_chapters = self.retains_in_chapters();
         let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log)) else {
@@ -206,22 +253,36 @@ impl<D: Disk> Topic<D> {
     ) -> Option<Moved> {
         let moved = self.preview(channel, seek)?;
         let (name, found) = self.channels.get_key_value(channel)?;
-        let (name, steps) = (name.clone(), self.steps(found, seek));
-        if steps.values().any(|step| step.to < step.next) && !name.is_ephemeral() {
-            self.begin_replay(&name, &steps, now);
+        let name = name.clone();
+        let steps = self.steps(found, seek);
+        if !name.is_ephemeral() {
+            self.begin_replay(&name, seek, &steps, now);
         }
-        if !steps.is_empty() {
-            let channel = self.channels.get_mut(channel)?;
-            for (&id, step) in &steps {
-                let age = self.logs.get(id).map(TopicLog::age).unwrap_or_default();
-                channel.go_to(id, ChannelCursor::new(age, step.end), step);
-                channel.report_finished(id, 0, if seek.drops { step.to.seq } else { 0 });
+        if steps.is_empty() {
+            return Some(moved);
+        }
+
+        let channel = self.channels.get_mut(channel)?;
+        for (&id, step) in &steps {
+            let log = self.logs.get(id).expect("a step is in a log");
+            let mut fresh = ChannelCursor::new(log.age(), step.end);
+            fresh.is_handed_over = log.chapter.as_ref().is_some_and(|it| it.is_suspended);
+            channel.go_to(id, fresh, step);
+            channel.report_finished(id, 0, if seek.drops { step.to.seq } else { 0 });
+        }
+
+        let keeps = |pending: &PendingMessage| seek.keeps(pending, steps.get(&pending.log_id));
+        match seek.coverage {
+            Coverage::AllLogs => channel.keep_pending(keeps, wakes),
+            Coverage::Chapter(_) => {
+                // Consumers are at work on the rest of the replay, and must not get that twice.
+                channel.withdraw(|pending| !keeps(pending), wakes);
+                channel.note_compacted_ids();
             }
-            channel.keep_pending(|pending| seek.keeps(pending, steps.get(&pending.log_id)), wakes);
-            channel.forget_last_replayed();
-            channel.expire(now, wakes);
-            self.next_due = self.next_due.min(channel.next_due());
         }
+        channel.forget_last_replayed();
+        channel.expire(now, wakes);
+        self.next_due = self.next_due.min(channel.next_due());
         Some(moved)
     }
 
@@ -236,36 +297,67 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Tells the replicas of the chapters in which a channel is about to go back.
-    fn begin_replay(&mut self, name: &ChannelName, steps: &BTreeMap<LogId, Step>, now: Now) {
+    /// Marks the chapters of a seek, and tells their replicas what the channel gets again.
+    fn begin_replay(
+        &mut self,
+        name: &ChannelName,
+        seek: &Seek,
+        steps: &BTreeMap<LogId, Step>,
+        now: Now,
+    ) {
         // What the channel has finished so far must not count for the replay.
         self.collect_updates();
-        for (id, step) in steps.iter().filter(|(_, step)| step.to < step.next) {
-            if let Some(chapter) = self.logs.get_mut(*id).and_then(|log| log.chapter.as_mut()) {
-                chapter.begin_replay(name, step.to.seq, step.end.seq, now.wall);
+
+        let retains = self.retains_in_chapters();
+        let mark = seek.mark.unwrap_or_else(|| ReplayMark::new(name, now.wall));
+        for (id, target) in self.targets(seek) {
+            let Some(log) = self.logs.get_mut(id) else { continue };
+            let Some(chapter) = &mut log.chapter else { continue };
+            let end = log.high_watermark.seq;
+            if retains {
+                // The retention may be newer than the chapter's last updates.
+                chapter.retain_from(log.records.start().seq, end);
             }
+            let first = steps.get(&id).map_or(target, |step| step.to);
+            chapter.begin_replay(name, first.seq, end, mark);
         }
     }
 
-    /// Where a channel moves to in each log. Without `drops`, it does not move in logs where it has
-    /// not passed the target yet.
-    fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<LogId, Step> {
-        let steps = seek.searches.iter().filter_map(|(&id, search)| {
+    /// The position of the target in each log that a seek covers.
+    fn targets(&self, seek: &Seek) -> Vec<(LogId, Position)> {
+        let mut targets = Vec::new();
+        for (&id, search) in &seek.searches {
+            let Some(log) = self.logs.get(id).filter(|log| seek.covers(id, log)) else { continue };
             // A node that is not the home cannot pass on what the other nodes have forgotten.
-            let is_stranded =
-                |log: &TopicLog<D>| self.is_closed() && log.role() == Some(Role::LocalOnly);
-            let log = self
-                .logs
-                .get(id)
-                .filter(|log| log.role() != Some(Role::Demoted) && !is_stranded(log))?;
+            if self.is_closed() && log.role() == Some(Role::LocalOnly) {
+                continue;
+            }
             // Files may have been removed since the search.
-            let to = search.from.max(log.replay_start()).min(log.high_watermark);
+            targets.push((id, search.from.max(log.replay_start()).min(log.high_watermark)));
+        }
+        targets
+    }
+
+    /// Where a channel moves to in each log. Without `drops`, it never moves forward.
+    fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<LogId, Step> {
+        let mut steps = BTreeMap::new();
+        for (id, target) in self.targets(seek) {
+            let log = self.logs.get(id).expect("a target is in a log");
             let end = log.high_watermark;
-            let next = channel.cursors().get(id).map_or(end, |cursor| cursor.next);
+            let cursor = channel.cursors().get(id);
+            let next = cursor.map_or(end, |cursor| cursor.next);
             let repeats = log.chapter.as_ref().map(|it| it.repeats().clone()).unwrap_or_default();
-            (seek.drops || to < next).then_some((id, Step { to, next, end, repeats }))
-        });
-        steps.collect()
+
+            // Another node may have finished records that this channel has not reached.
+            let elsewhere = cursor.map(|it| it.elsewhere.without(&repeats)).unwrap_or_default();
+            let has_finished_any = target < next || elsewhere.count(target.seq, u64::MAX) > 0;
+            if seek.drops {
+                steps.insert(id, Step { to: target, next, end, repeats });
+            } else if has_finished_any {
+                steps.insert(id, Step { to: target.min(next), next, end, repeats });
+            }
+        }
+        steps
     }
 }
 
@@ -273,9 +365,10 @@ impl Seek {
     /// Whether a message stays pending. `step` is the channel's move in the message's log. Messages
     /// after the target are read from the log again.
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
-        match step {
-            Some(step) => !self.drops && pending.position < step.to,
-            None => !(self.drops && self.target.is_after(pending.stamp())),
+        match (step, self.coverage) {
+            (Some(step), _) => !self.drops && pending.position < step.to,
+            (None, Coverage::AllLogs) => !(self.drops && self.target.is_after(pending.stamp())),
+            (None, Coverage::Chapter(_)) => true,
         }
     }
 }
@@ -288,6 +381,8 @@ impl ChannelCursor {
         self.skip_all();
         self.next = step.to;
         self.deferred_from = step.end;
+        self.reported_until = self.reported_until.min(step.to.seq);
+
         // The other nodes still have these records as finished. They learn of a replay by its mark.
         self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(step.to.seq, u64::MAX)]));
         if !step.repeats.is_empty() {

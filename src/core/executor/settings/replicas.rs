@@ -170,16 +170,15 @@ impl<H: Host> Executor<'_, H> {
         if let Some(end) = dropped.get(&Reader::Backlog) {
             self.finish_backlog(chapter, *end);
         }
-        let entries = self.host().replicator().finished(chapter).cloned().unwrap_or_default();
         for (reader, end) in &dropped {
             let done = &Ranges::below(*end);
-            let replays = entries.keys().filter(|other| match (reader, other) {
-                (Reader::Channel(channel), Reader::Replay(mark)) => mark.is_of(channel),
-                _ => false,
-            });
-            for reader in replays.chain([reader]) {
-                self.submit(Input::Finished { chapter, reader, done });
+            for replay in reader.channel().iter().flat_map(|it| self.replays_in(chapter, it)) {
+                // A replay that is in force was requested after these records were dropped.
+                if !self.is_replay_in_force(chapter, &replay) {
+                    self.submit(Input::Finished { chapter, reader: &replay, done });
+                }
             }
+            self.submit(Input::Finished { chapter, reader, done });
         }
         self.submit(Input::MustSave(chapter));
         true

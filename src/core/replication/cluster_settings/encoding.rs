@@ -18,7 +18,8 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
 
 use super::{
-    Aspect, ClusterSettings, Entry, PolicyText, Queue, REPLICAS_MAX, SETTINGS_MAX, Subject, Value,
+    Aspect, ClusterSettings, Entry, PolicyText, Queue, REPLICAS_MAX, Replay, SETTINGS_MAX, Subject,
+    Value,
 };
 
 /// Longest encoding of a section. No line has as many as 256 bytes.
@@ -27,10 +28,10 @@ pub const SECTION_BYTES_MAX: usize = SETTINGS_MAX * 256;
 /// Stands in the place of the channel where a line is about the pause of a topic.
 const TOPIC_PAUSE: &str = "+pause";
 
-/// The same for the deletion of a topic at one node.
+/// Stands there where a line is about the deletion of a topic at one node.
 const NODE_DELETION: &str = "+deletion";
 
-/// The same for all other lines about a topic.
+/// Stands there in all other lines about a topic.
 const TOPIC: &str = "+topic";
 
 /// The entries that are stored and sent together.
@@ -44,7 +45,7 @@ pub enum Section {
     Policies,
     /// The pauses and deletions at single nodes.
     NodeRequests,
-    /// The creations, emptyings and deletions in the cluster.
+    /// The creations, emptyings, deletions and replays in the cluster.
     Changes,
 }
 
@@ -62,7 +63,11 @@ impl Section {
             Subject::Queue(_, Aspect::NodePause | Aspect::NodeDeletion) => Self::NodeRequests,
             Subject::Queue(
                 _,
-                Aspect::Creation | Aspect::Recreation | Aspect::Emptying | Aspect::Deletion,
+                Aspect::Creation
+                | Aspect::Recreation
+                | Aspect::Emptying
+                | Aspect::Deletion
+                | Aspect::Replay(_),
             ) => Self::Changes,
         }
     }
@@ -180,7 +185,10 @@ fn encode_line(queue: &Queue, aspect: Aspect, entry: &Entry) -> String {
         (_, Value::Recreated) => (key(TOPIC), "recreated".to_owned()),
         (Aspect::Emptying, Value::DropsBefore(time)) => (key(TOPIC), format!("emptied={time}")),
         (_, Value::DropsBefore(time)) => (key(TOPIC), format!("deleted={time}")),
-        (_, Value::Deleted | Value::Kept | Value::Policies(_)) => {
+        (Aspect::Replay(requested_at), Value::Replay(replay)) => {
+            (key(TOPIC), format!("replay={}", replay.encode(requested_at)))
+        }
+        (_, Value::Deleted | Value::Kept | Value::Policies(_) | Value::Replay(_)) => {
             unreachable!("{aspect:?} has no such value")
         }
     };
@@ -236,6 +244,7 @@ fn change_of(word: &str) -> Option<(Aspect, Value)> {
         None if word == "released" => Some((Aspect::Creation, Value::Released)),
         None if word == "recreated" => Some((Aspect::Recreation, Value::Recreated)),
         Some(("emptied", time)) => Some((Aspect::Emptying, Value::DropsBefore(time.parse().ok()?))),
+        Some(("replay", replay)) => Replay::decode(replay),
         Some(("deleted", time)) => Some((Aspect::Deletion, Value::DropsBefore(time.parse().ok()?))),
         _ => None,
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use grapevine_gossip::NodeId;
 
-use super::Queue;
+use super::{Queue, Replay};
 
 /// What an entry is about.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -44,6 +44,8 @@ pub enum Aspect {
     NodeDeletion,
     /// The replication factor of a topic: `Factor`.
     Factor,
+    /// The replay of a channel that was requested at this wall time, in nanoseconds: `Replay`.
+    Replay(i64),
 }
 
 impl Aspect {
@@ -77,6 +79,8 @@ pub enum Value {
     Factor(u8),
     /// The policies.
     Policies(Arc<PolicyText>),
+    /// The channel gets retained messages again.
+    Replay(Replay),
 }
 
 /// The policies as the user has written them.

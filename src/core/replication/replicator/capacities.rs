@@ -40,7 +40,7 @@ impl Replicator {
         for node in self.nodes_in_reach() {
             has_more |= self.streams.get_mut(&node).is_some_and(|it| it.capacity.expire(now));
             has_sent |= self.announce_capacity(node);
-            self.announce_all_history(node);
+            self.review_announced_retained(node);
         }
         if has_more {
             self.active.insert_all();

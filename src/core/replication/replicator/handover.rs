@@ -61,10 +61,6 @@ impl Handover {
         self.step != Step::Delivering
     }
 
-    pub(super) fn awaits_consumers(&self) -> bool {
-        self.step == Step::Suspending
-    }
-
     pub(super) fn is_requested_by(&self, node: NodeId) -> bool {
         self.failback.is_some_and(|failback| failback.writer == node)
     }

@@ -59,6 +59,7 @@
 //! | `ids` | sending dedup ids to the home, and to its replicas |
 //! | `retries` | what goes with the ids, so that late messages give way to their retries |
 
+mod arrivals;
 mod choice;
 mod follow;
 mod follower;

@@ -143,7 +143,6 @@ impl Replicator {
         self.send_all_nodes(from);
         self.send_absences(from);
         self.announce_capacity(from);
-        self.announce_all_history(from);
         self.node_reached(now, from, &HeldTopics::of_greeting(payload));
         Ok(())
     }
@@ -198,7 +197,7 @@ impl Replicator {
             | Payload::Home(_)
             | Payload::DedupIds { .. }
             | Payload::Retries { .. }
-            | Payload::HasHistory(_)
+            | Payload::HasRetained(_)
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
 
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
@@ -275,7 +274,7 @@ impl Replicator {
                 let retries = decode_retries(&channels, &records)?;
                 self.outputs.push_back(Output::AddRetries { topic, retries });
             }
-            Payload::HasHistory(has_any) => self.receive_has_history(from, topic, has_any),
+            Payload::HasRetained(has_any) => self.receive_has_retained(from, topic, has_any),
             Payload::ForgetIds => self.outputs.push_back(Output::ForgetIds(topic)),
             _ => {}
         }

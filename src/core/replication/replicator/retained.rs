@@ -4,8 +4,7 @@
 //! its writer, so that a replay at one node gets what was published there. A home takes all
 //! chapters of its topic instead.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
@@ -16,10 +15,6 @@ use super::replica::Replica;
 use crate::capacity::Space;
 use crate::chapter::Chapter;
 use crate::events::Leaving;
-
-/// How long gossip may need to suspect a node whose stream has ended. If it does not, only the link
-/// is cut, and the node goes on as a primary.
-const SUSPICION_WAIT: Duration = Duration::from_secs(5);
 
 impl Replicator {
     /// Whether the writer of a chapter of retained messages should get a replica, so that it can
@@ -63,27 +58,18 @@ impl Replicator {
         }
     }
 
-    /// The chapters that a replay at this node must cover: those whose primary it is, or is about
-    /// to be.
-    pub fn chapters_for_replay(&self, now: Moment, topic: &TopicName) -> Vec<Chapter> {
-        let covered = self.chapters_of(topic).filter(|(chapter, replica)| {
-            let is_coming = replica.state().is_retained()
-                && !self.homes.has_home(topic)
-                && (self.is_expected(chapter)
-                    || self.may_lose_primary(now, replica)
-                    || self.wants_retained_back(chapter, replica));
-            (replica.term().primary == self.me || is_coming) && !replica.is_stale()
-        });
-        covered.map(|(chapter, _)| chapter.clone()).collect()
-    }
-
-    /// Whether a replica may soon fail over, because its primary is suspect or has just hung up.
-    fn may_lose_primary(&self, now: Moment, replica: &Replica) -> bool {
-        let primary = replica.term().primary;
-        let is_up = self.liveness.is_healthy(primary);
-        let has_hung_up =
-            self.liveness.gone_for(now, primary).is_some_and(|it| it < SUSPICION_WAIT);
-        self.liveness.has_list() && replica.is_needed() && (!is_up || has_hung_up)
+    /// The nodes whose messages of a topic may come to this one, because they are gone or leave.
+    pub fn absent_writers(&self, topic: &TopicName) -> BTreeSet<NodeId> {
+        let stays = |node: NodeId| node == self.me || self.stays_in_reach(node);
+        let mut writers = BTreeSet::from_iter(self.streams.keys().copied());
+        for (chapter, replica) in self.chapters_of(topic) {
+            // A primary that stays gets a request of its own.
+            if !self.stays_in_reach(replica.term().primary) {
+                writers.insert(chapter.writer);
+            }
+        }
+        writers.retain(|writer| !stays(*writer));
+        writers
     }
 
     /// Whether another primary may have begun a replay of a chapter since this process started.

@@ -206,27 +206,17 @@ fn a_writer_does_not_take_back_retained_messages_that_it_would_delete() {
     nodes.end_drain(0);
     nodes.run(A_WHILE);
     assert_eq!(primary_of(&nodes, &chapter), Some(1));
-    assert_eq!(nodes.core(0).chapters_for_replay(nodes.now(), &chapter.topic), []);
 }
 
 #[test]
-fn a_replay_waits_for_the_replica_of_a_primary_that_may_have_failed() {
+fn a_replay_at_one_node_covers_the_messages_of_a_node_that_has_failed() {
     // The stream to a killed process ends before gossip knows, and that to a silent machine later.
     for notice in [Input::StreamLost(NodeId(0)), Input::Members(Vec::new())] {
         let mut nodes = Nodes::new(2, Config::default());
         let chapter = write_retained(&mut nodes, 2);
         nodes.run(A_WHILE);
-        assert_eq!(nodes.core(1).chapters_for_replay(nodes.now(), &chapter.topic), []);
+        assert_eq!(nodes.core(1).absent_writers(&chapter.topic), [].into());
         nodes.tell(1, notice);
-        assert_eq!(nodes.core(1).chapters_for_replay(nodes.now(), &chapter.topic), [chapter]);
+        assert_eq!(nodes.core(1).absent_writers(&chapter.topic), [NodeId(0)].into());
     }
-}
-
-#[test]
-fn a_link_that_stays_cut_holds_no_replay_back() {
-    let mut nodes = Nodes::new(2, Config::default());
-    let chapter = write_retained(&mut nodes, 2);
-    nodes.run(A_WHILE);
-    nodes.cut(0, 1);
-    assert_eq!(nodes.core(1).chapters_for_replay(nodes.now() + 2 * A_WHILE, &chapter.topic), []);
 }

@@ -32,8 +32,8 @@ pub(super) struct Stream {
     pub(super) sent_capacity: Capacity,
     /// The topics of which it has retained messages for this node. The same the other way round, as
     /// far as it was told.
-    pub(super) has_history: BTreeSet<TopicName>,
-    pub(super) sent_has_history: BTreeSet<TopicName>,
+    pub(super) has_retained: BTreeSet<TopicName>,
+    pub(super) sent_has_retained: BTreeSet<TopicName>,
     /// Whether the node has said that it drains or is about to stop.
     pub(super) is_leaving: bool,
     /// Whether it has said that it stops, and has nothing left that a home lacks.
@@ -105,8 +105,8 @@ impl Stream {
 
             capacity: CapacityAccount::new(),
             sent_capacity: Capacity::UNLIMITED,
-            has_history: BTreeSet::new(),
-            sent_has_history: BTreeSet::new(),
+            has_retained: BTreeSet::new(),
+            sent_has_retained: BTreeSet::new(),
             is_leaving: false,
             has_left: false,
             fitness: Fitness::ASSUMED,

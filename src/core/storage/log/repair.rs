@@ -125,7 +125,7 @@ impl<D: Disk> Log<D> {
         for DamagedSpan { span: damaged, .. } in Vec::from_iter(overlapping) {
             let from = boundary_at(damaged.first.offset.max(span.first.offset));
             let until = boundary_at(damaged.end.offset.min(span.end.offset));
-            // Otherwise the other node has another history under the same name.
+            // Otherwise the other node has diverged, and has other records under the same name.
             let fits = |(first, end): &(Position, Position)| {
                 damaged.index_base == span.index_base
                     && (*first == damaged.first || first.offset > damaged.first.offset)
@@ -175,7 +175,7 @@ impl<D: Disk> Log<D> {
         if let Some(damaged) = self.damage_at(position) {
             return Ok(damaged.span.end);
         }
-        // The position is not that of a record. It comes from a node with another history.
+        // The position is not that of a record. It comes from a node that has diverged.
         Ok(resync(&DryDisk(self.disk().clone()), segment, position)?.unwrap_or(segment.end))
     }
 

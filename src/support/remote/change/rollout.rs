@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::record::Record;
 use super::{ChangeReport, Operation, QueueRequest, Targets};
-use crate::down::{APPLIES_LATER, LEFT_OUT, down_nodes, nodes_up};
+use crate::down::{APPLIES_LATER, LEFT_OUT, MESSAGES_LEFT_OUT, down_nodes, nodes_up};
 use crate::fan_out::{Replies, Timeout, split};
 use crate::servers::{Servers, Unanswered, escaped};
 
@@ -88,7 +88,7 @@ impl<'a> Rollout<'a> {
         match operation {
             Operation::Create => self.spread_name().await,
             Operation::Delete => self.delete_bare_name().await,
-            Operation::Pause | Operation::Resume | Operation::Empty => {}
+            Operation::Pause | Operation::Resume | Operation::Empty | Operation::Seek => {}
         }
         self.report
     }
@@ -109,7 +109,9 @@ impl<'a> Rollout<'a> {
             return;
         }
         let later = down_nodes(self.followers(), APPLIES_LATER);
-        let mut left_out = down_nodes(&self.targets.members, LEFT_OUT);
+        let is_seek = self.request.operation == Operation::Seek;
+        let consequence = if is_seek { MESSAGES_LEFT_OUT } else { LEFT_OUT };
+        let mut left_out = down_nodes(&self.targets.members, consequence);
         left_out.retain(|down| self.followers().iter().all(|it| it.name() != down.address));
         // A new node may have the address of one that is down.
         let running = nodes_up(self.followers());
@@ -123,10 +125,17 @@ impl<'a> Rollout<'a> {
         if !self.settled.insert(error.address.clone()) {
             return;
         }
-        if self.followers().iter().any(|it| it.name() == error.address) {
-            error.reason += "; the change is recorded, and the node will apply it by itself";
+        if self.followers().iter().all(|it| it.name() != error.address) {
+            return self.report.failed.push(error);
         }
-        self.report.failed.push(error);
+
+        error.reason += "; the change is recorded, and the node will apply it by itself";
+        if self.request.operation == Operation::Seek {
+            // A failure would make scripts repeat the replay, and deliver everything twice.
+            self.report.later.push(error);
+        } else {
+            self.report.failed.push(error);
+        }
     }
 
     /// The messages that `node` had. `None`: it does not have the queue.
@@ -197,7 +206,15 @@ impl<'a> Rollout<'a> {
                 self.note_answer(error.address.clone(), Err(error));
             }
         }
+
         let hosts = self.unsettled(self.hosts.clone());
+        if let Some(place) = request.place {
+            for step in place.plan(self.servers, &hosts, &request.names()).await {
+                let answer = step.make(self.servers).await;
+                self.note_answer(step.node, answer);
+            }
+            return;
+        }
         for (node, answer) in self.servers.post_all(&hosts, &self.path_at_host()).await {
             self.note_answer(node, answer);
         }

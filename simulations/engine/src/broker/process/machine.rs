@@ -126,7 +126,7 @@ impl Host for Machine<'_> {
         self.store.borrow().is_full()
     }
 
-    fn capacity_for_history(&self) -> Capacity {
+    fn capacity_for_retained(&self) -> Capacity {
         if self.store.borrow().is_full() { Capacity::LOW } else { Capacity::UNLIMITED }
     }
 

@@ -63,7 +63,7 @@ impl Replicator {
         for chapter in self.chapter_names(topic) {
             self.hand_to_home(now, &chapter, Target::Home { node: home, since }, progress);
         }
-        self.announce_has_history(topic, home);
+        self.announce_retained(topic, home);
 
         let bytes_left = self.bytes_for_home(topic, claim);
         let is_exported = progress.is_some_and(|progress| progress.unexported_bytes == 0);

@@ -36,12 +36,12 @@ impl Replicator {
     }
 
     /// The home of a topic, if that is another node and cannot replay all that this one retains.
-    pub(in crate::replicator) fn home_that_lacks_history(
+    pub(in crate::replicator) fn home_that_lacks_retained(
         &self,
         topic: &TopicName,
     ) -> Option<NodeId> {
         let claim = self.homes.claim(topic).filter(|claim| claim.primary != self.me)?;
-        let has_any = self.unexported_history.contains(topic)
+        let has_any = self.unexported_retained.contains(topic)
             || self.has_retained_for_home(topic, claim)
             || self
                 .chapters_of(topic)

@@ -1,0 +1,118 @@
+//! What a topic does for the replays that the cluster has recorded, besides the seek itself.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use grapevine_protocol::{ChannelName, Moment};
+use grapevine_storage::{ChapterName, Disk, Finished, LogId, Position, Ranges, ReplayMark};
+
+use crate::chapter::ChapterInfo;
+use crate::clock::Now;
+use crate::replay_marks::finished_replays;
+use crate::topic::failover::find_record;
+use crate::topic::{Topic, Wakes};
+use crate::{Coverage, Seek, Target};
+
+/// Longest time that a channel with `in_order` waits for the next chapter of its replay. That may
+/// be stuck at a node without disk space, and new messages must not wait for ever.
+const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// The replays of a topic that outlast their seeks.
+#[derive(Debug, Default)]
+pub(crate) struct TopicReplays {
+    /// The replays that are older than any chapter which this node begins from now on.
+    earlier: Vec<ReplayMark>,
+    /// The channels whose replay waits for retained messages, each with the end of that wait.
+    waiting: BTreeMap<ChannelName, Moment>,
+}
+
+impl TopicReplays {
+    /// Gives a new chapter the marks of the replays that are older.
+    pub(crate) fn mark_new(&self, chapter: &mut ChapterInfo) {
+        for mark in &self.earlier {
+            chapter.replays.skip(*mark);
+        }
+    }
+
+    /// The entries with those marks, for a chapter that an export writes.
+    pub(crate) fn earlier(&self) -> Finished {
+        finished_replays(self.earlier.iter().copied())
+    }
+
+    /// Whether a channel must deliver nothing for now, if it has `in_order`.
+    pub(crate) fn is_waiting(&self, channel: &str) -> bool {
+        self.waiting.contains_key(channel)
+    }
+}
+
+impl<D: Disk> Topic<D> {
+    /// Sets the replays that have been requested so far. Chapters that begin from now on are marked
+    /// as having had them, so that no later primary applies them.
+    pub fn set_earlier_replays(&mut self, marks: Vec<ReplayMark>) {
+        self.replays.earlier = marks;
+    }
+
+    /// Whether an attached chapter must still get a replay. Without a retention it never does: its
+    /// state would not keep the mark, and each start would replay it again.
+    pub fn awaits_replay(&mut self, name: ChapterName, mark: ReplayMark) -> bool {
+        let retains = self.retains_in_chapters();
+        let Some(id) = self.logs.id_of(name) else { return false };
+        let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) else {
+            return false;
+        };
+        if !retains && !chapter.is_retained() {
+            chapter.replays.skip(mark);
+        }
+        !chapter.replays.contains(mark)
+    }
+
+    /// Blocks a channel with `in_order` until [`end_replay_waits`](Self::end_replay_waits). Its
+    /// replay would otherwise deliver newer chapters before those that are still to arrive.
+    pub fn begin_replay_wait(&mut self, channel: &ChannelName, now: Now) {
+        self.replays.waiting.insert(channel.clone(), now.mono + ARRIVAL_WAIT_MAX);
+        self.apply_policies();
+    }
+
+    /// Whether any channel is blocked in that way.
+    pub fn has_replay_waits(&self) -> bool {
+        !self.replays.waiting.is_empty()
+    }
+
+    /// Ends those waits. While more chapters are expected, it ends only the ones that are overdue.
+    pub fn end_replay_waits(&mut self, expects_more: bool, now: Now) {
+        let before = self.replays.waiting.len();
+        self.replays.waiting.retain(|_, until| expects_more && now.mono < *until);
+        if self.replays.waiting.len() < before {
+            self.apply_policies();
+        }
+    }
+
+    /// Goes on with a replay of a chapter that another primary has begun, and of which this node
+    /// hears only now. `done` has the records that it has finished.
+    pub(crate) fn adopt_replay(
+        &mut self,
+        id: LogId,
+        mark: ReplayMark,
+        done: &Ranges,
+        now: Now,
+        wakes: &mut Wakes,
+    ) {
+        let Some(log) = self.logs.get_mut(id) else { return };
+        let Some(chapter) = log.chapter.as_mut().filter(|it| !it.replays.contains(mark)) else {
+            return;
+        };
+        if *done == Ranges::all() {
+            return chapter.replays.skip(mark);
+        }
+        // Without the channel, the replay waits for its request. That creates the channel.
+        let Some(channel) = self.channels.keys().find(|name| mark.is_of(name)).cloned() else {
+            return;
+        };
+
+        // If the log cannot be read, it is better to begin too early.
+        let first = find_record(&mut log.records, done.first_missing(0));
+        let mut seek = Seek::recorded(Target::Oldest, false, mark, Coverage::Chapter(chapter.name));
+        seek.set_found(id, first.unwrap_or(Position::default()));
+        self.seek(&channel, &seek, now, wakes);
+    }
+}
