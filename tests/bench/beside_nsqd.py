@@ -8,8 +8,9 @@ from functools import partial
 from pathlib import Path
 
 import loads
+from harness.failures import Failure
 from loads import Load, Results
-from servers import Failure, Process, Program, running_node
+from servers import Program, publish_in_batches, running_node, running_process, unfinished
 from settings import Settings
 from tables import in_turn, number, print_head, print_row, ratio
 
@@ -125,16 +126,15 @@ def latency(settings: Settings) -> None:
 
 def lost_by_kill(settings: Settings, program: Program, count: int) -> int:
     with running_node(program) as node:
-        node.make_channel("t", "c")
+        node.create("t", "c")
         lines = "".join(f"{line}\n" for line in range(count))
         to_nsq = [str(settings.grapevine.path), "to_nsq", "-topic=t", f"-nsqd-tcp-address={node.tcp}"]
         subprocess.run(to_nsq, input=lines, text=True, capture_output=True, check=True)
         node.kill()
         node.start()
-        node.wait_until_ready()
         # A message that moves from the topic to the channel can be missing from both counts.
         time.sleep(settings.seconds / 2)
-        return count - node.unfinished("t")
+        return count - unfinished(node, "t")
 
 
 def kill(settings: Settings) -> None:
@@ -149,16 +149,16 @@ def tool_cpu(settings: Settings, words: list[str], launcher: list[str | Path]) -
     """The CPU time of a tool from its start until it has emptied a channel."""
     count = settings.scaled(300_000)
     with running_node(settings.grapevine) as node, tempfile.TemporaryDirectory() as folder:
-        node.make_channel("source", "c")
-        node.publish("source", [b"x" * 200] * count)
+        node.create("source", "c")
+        publish_in_batches(node, "source", [b"x" * 200] * count)
         flags = ["-topic=source", "-channel=c", f"-nsqd-tcp-address={node.tcp}", *words[1:]]
         if words[0] == "nsq_to_file":
             flags.append(f"-output-dir={folder}")
         else:
             flags += [f"-destination-nsqd-tcp-address={node.tcp}", "-destination-topic=copy"]
-        with Process([*launcher, *flags]) as tool:
+        with running_process([*launcher, *flags]) as tool:
             # The official nsq_to_file finishes its last messages only at its next sync, up to 30 s later.
-            tool.wait_for("the tool has taken all messages", lambda: node.unfinished("source") < 200)
+            tool.wait_until("the tool has taken all messages", lambda: unfinished(node, "source") < 200)
             return {"cpu_us": tool.cpu_seconds() * 1e6 / count}
 
 

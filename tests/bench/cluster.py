@@ -6,8 +6,10 @@ import time
 from collections.abc import Callable
 from functools import partial
 
+from harness.node import Node
+from harness.waiting import wait_until
 from loads import Results
-from servers import Node, idle_cpu_percent, port_of, running_cluster, wait_until
+from servers import idle_cpu_percent, listed_ports, running_cluster
 from settings import Settings
 from tables import medians, number, print_head, print_row
 
@@ -26,7 +28,7 @@ def ms_until_lookups(change: Callable[[], object], node: Node, others: list[Node
     """The time from a change until all `others` list `node` for the topic, or until none does."""
 
     def agree() -> bool:
-        return all((port_of(node.tcp) in other.producers("/lookup?topic=t")) == is_listed for other in others)
+        return all((node.ports["tcp"] in listed_ports(other, "/lookup?topic=t")) == is_listed for other in others)
 
     started = time.monotonic()
     change()
@@ -38,16 +40,13 @@ def changes(settings: Settings) -> Results:
     with running_cluster(settings.grapevine, 3) as nodes:
         *others, node = nodes
 
-        def send(number: signal.Signals) -> None:
-            node.child.send_signal(number)
-
         steps: list[tuple[str, Callable[[], object], bool]] = [
-            ("a new topic is listed", partial(node.make_channel, "t", "c"), True),
+            ("a new topic is listed", partial(node.create, "t", "c"), True),
             ("a node is removed after `kill -9`", node.kill, False),
-            ("... listed after its restart", node.start, True),
-            ("a frozen node is removed", partial(send, signal.SIGSTOP), False),
-            ("... listed after it resumes", partial(send, signal.SIGCONT), True),
-            ("a node is removed after SIGTERM", partial(send, signal.SIGTERM), False),
+            ("... listed after its restart", node.launch, True),
+            ("a frozen node is removed", partial(node.send, signal.SIGSTOP), False),
+            ("... listed after it resumes", partial(node.send, signal.SIGCONT), True),
+            ("a node is removed after SIGTERM", partial(node.send, signal.SIGTERM), False),
         ]
         results = {}
         for label, change, is_listed in steps:

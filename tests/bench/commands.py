@@ -6,8 +6,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from harness.failures import Failure
 from loads import Results
-from servers import Failure
 from settings import Settings
 from tables import medians, number, print_head, print_row
 

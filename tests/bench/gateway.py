@@ -1,68 +1,49 @@
 """What a gateway costs."""
 
 import random
-import socket
 import statistics
-import struct
 import time
 from contextlib import ExitStack, closing
 from dataclasses import replace
 
 import loads
+from harness.failures import Failure
+from harness.waiting import wait_until
+from harness.wire import MESSAGE, Connection
 from loads import Load, Results
 from servers import (
     HOST,
-    Failure,
     Http,
-    Process,
     free_address,
     idle_cpu_percent,
     is_listening,
+    listed_ports,
     port_of,
     running_cluster,
     running_node,
-    wait_until,
+    running_process,
 )
 from settings import Settings
 from tables import in_turn, number, print_head, print_row
 
-MESSAGE_FRAME = 2
+# Seconds for which a consumer waits for its gateway.
+ANSWER_SECONDS = 20
 
 
-class Consumer:
-    """A connection with RDY 1 that finishes each message."""
+def subscribe(address: str) -> Connection:
+    """A connection with RDY 1 to the channel `c` of the topic `t`."""
+    connection = Connection((HOST, port_of(address)), timeout=ANSWER_SECONDS)
+    connection.command("SUB t c")
+    connection.send("RDY 1")
+    return connection
 
-    def __init__(self, address: str, topic: str, channel: str) -> None:
-        self.socket = socket.create_connection((HOST, port_of(address)), timeout=20)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.socket.sendall(f"  V2SUB {topic} {channel}\nRDY 1\n".encode())
-        _, answer = self.read_frame()
-        if answer != b"OK":
-            raise Failure(f"SUB was answered with {answer!r}")
 
-    def close(self) -> None:
-        self.socket.close()
-
-    def read(self, count: int) -> bytes:
-        data = b""
-        while len(data) < count:
-            more = self.socket.recv(count - len(data))
-            if not more:
-                raise Failure("the gateway closed a connection")
-            data += more
-        return data
-
-    def read_frame(self) -> tuple[int, bytes]:
-        size, kind = struct.unpack(">II", self.read(8))
-        return kind, self.read(size - 4)
-
-    def finish_next(self) -> None:
-        kind, data = self.read_frame()
-        while kind != MESSAGE_FRAME:
-            self.socket.sendall(b"NOP\n")
-            kind, data = self.read_frame()
-        # The id follows a timestamp of 8 bytes and a count of attempts of 2.
-        self.socket.sendall(b"FIN " + data[10:26] + b"\n")
+def finish_next(consumer: Connection) -> None:
+    frame = consumer.frame(ANSWER_SECONDS)
+    if frame is None or frame[0] != MESSAGE:
+        raise Failure(f"a consumer got {frame} instead of a message")
+    # The id follows a timestamp of 8 bytes and a count of attempts of 2.
+    consumer.send(f"FIN {frame[1][10:26].decode()}")
 
 
 def through_gateways(settings: Settings, load: Load) -> list[Results]:
@@ -71,8 +52,8 @@ def through_gateways(settings: Settings, load: Load) -> list[Results]:
     other = free_address()
     with running_node(settings.grapevine, [f"-gateway-tcp-address={own}"]) as node:
         flags = [f"-gateway-tcp-address={other}", "-gateway-http-address=", f"-nsqd-tcp-address={node.tcp}"]
-        with Process([settings.grapevine.path, "gateway", *flags]) as gateway:
-            gateway.wait_for("the gateway listens", lambda: is_listening(other))
+        with running_process([settings.grapevine.path, "gateway", *flags]) as gateway:
+            gateway.wait_until("the gateway listens", lambda: is_listening(other))
 
             def measure(address: str) -> Results:
                 routed = replace(load, bench_flags=(f"-nsqd-tcp-address={address}",))
@@ -91,9 +72,9 @@ def single_messages_ms(settings: Settings, count: int) -> list[float]:
     address = free_address()
     with running_cluster(settings.grapevine, 50, first_flags=[f"-gateway-tcp-address={address}"]) as nodes:
         for node in nodes:
-            node.make_channel("t", "c")
-        wait_until("the gateway knows the topic", lambda: len(nodes[0].producers("/lookup?topic=t")) == len(nodes))
-        with closing(Consumer(address, "t", "c")) as consumer:
+            node.create("t", "c")
+        wait_until("the gateway knows the topic", lambda: len(listed_ports(nodes[0], "/lookup?topic=t")) == len(nodes))
+        with closing(subscribe(address)) as consumer:
             # Until the gateway has subscribed at every node.
             time.sleep(settings.seconds)
             times = []
@@ -101,7 +82,7 @@ def single_messages_ms(settings: Settings, count: int) -> list[float]:
                 with closing(Http(node.http)) as connection:
                     started = time.monotonic()
                     connection.post("/pub?topic=t", b"x" * 200)
-                    consumer.finish_next()
+                    finish_next(consumer)
                     times.append((time.monotonic() - started) * 1000)
             return times
 
@@ -114,11 +95,11 @@ def print_idle_clients(settings: Settings) -> None:
             running_cluster(settings.grapevine, 20, first_flags=[f"-gateway-tcp-address={address}"])
         )
         for node in nodes:
-            node.make_channel("t", "c")
+            node.create("t", "c")
         watched = nodes[:2]
         before = [node.resident_mb() for node in watched]
         for _ in range(count):
-            stack.enter_context(closing(Consumer(address, "t", "c")))
+            stack.enter_context(closing(subscribe(address)))
         time.sleep(settings.seconds)
         # Shorter than the two heartbeats after which a client that does not answer is dropped.
         cpu = idle_cpu_percent(watched, min(2.5 * settings.seconds, 20))

@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from harness.node import Node
 from rabbitmq import start_rabbitmq
 from safety import start_jetstream
-from servers import Node, free_address, is_listening, running_node, wait_until
+from servers import free_address, is_listening, running_node, wait_until_all_listed
 from settings import Settings
 from tables import in_turn, number, print_head, print_row
 
@@ -52,17 +53,17 @@ def start_grapevine(stack: ExitStack, settings: Settings, level: str) -> Cluster
         own = f"-gateway-tcp-address={gateway}"
         nodes.append(stack.enter_context(running_node(settings.grapevine, [*common, own])))
         common.append(f"-gossip-seed-address={nodes[-1].gossip}")
-    wait_until("all nodes know all", lambda: all(len(node.producers("/nodes")) == 3 for node in nodes))
+    wait_until_all_listed(nodes)
     flags = ["-system=nsq", f"-nodes={','.join(gateways)}", f"-http={nodes[0].http}"]
-    return Cluster(flags, [node.child.pid for node in nodes])
+    return Cluster(flags, [node.pid for node in nodes])
 
 
 def start(stack: ExitStack, settings: Settings, system: str) -> Cluster:
     if system == "jetstream" and settings.nats:
         servers = start_jetstream(stack, settings.nats, syncs=False)
         for server, address in servers:
-            server.wait_for("NATS listens", partial(is_listening, address))
-        nodes = [(server.child.pid, address) for server, address in servers]
+            server.wait_until("NATS listens", partial(is_listening, address))
+        nodes = [(server.pid, address) for server, address in servers]
     elif system == "rabbitmq" and settings.rabbitmq:
         nodes = start_rabbitmq(stack, settings.rabbitmq)
     else:

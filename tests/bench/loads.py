@@ -7,7 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from servers import Failure, Node, Program, cpu_seconds, running_cluster
+from harness.failures import Failure
+from harness.node import Node
+from servers import Program, cpu_seconds, running_cluster
 
 # Results by name: those of `grapevine bench -json`, and those that `put_load` adds.
 Results = dict[str, float]

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from functools import partial
 
 from loads import Results
-from servers import Process, running_node
+from servers import publish_in_batches, running_node, running_process, unfinished
 from settings import Settings
 from tables import in_turn, number, print_head, print_row
 
@@ -43,13 +43,14 @@ def measure(settings: Settings, bodies: list[bytes], policy: str) -> Results:
         policy_file.write(policy)
         policy_file.flush()
         node = stack.enter_context(running_node(settings.grapevine, [f"-policy-file={policy_file.name}"]))
-        node.make_channel("orders", "c")
+        node.create("orders", "c")
 
         before = node.cpu_seconds()
-        node.publish("orders", bodies)
+        publish_in_batches(node, "orders", bodies)
         flags = ["-topic=orders", "-channel=c", "-max-in-flight=300", f"-nsqd-tcp-address={node.tcp}"]
-        consumers = [stack.enter_context(Process([settings.grapevine.path, "nsq_tail", *flags])) for _ in range(3)]
-        consumers[0].wait_for("all messages are finished", lambda: node.unfinished("orders") == 0)
+        command = [str(settings.grapevine.path), "nsq_tail", *flags]
+        consumers = [stack.enter_context(running_process(command)) for _ in range(3)]
+        consumers[0].wait_until("all messages are finished", lambda: unfinished(node, "orders") == 0)
         return {"cpu_us": (node.cpu_seconds() - before) * 1e6 / len(bodies), "peak_mb": node.peak_mb()}
 
 

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from servers import HOST, Process, free_address, is_listening, port_of
+from servers import HOST, free_address, is_listening, port_of, running_process
 
 
 def start_rabbitmq(stack: ExitStack, program: Path) -> list[tuple[int, str]]:
@@ -14,8 +14,8 @@ def start_rabbitmq(stack: ExitStack, program: Path) -> list[tuple[int, str]]:
     data = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     # Erlang would otherwise start a port mapper that stays.
     mapper = free_address()
-    epmd = stack.enter_context(Process(["epmd", "-address", HOST, "-port", str(port_of(mapper))]))
-    epmd.wait_for("epmd listens", partial(is_listening, mapper))
+    epmd = stack.enter_context(running_process(["epmd", "-address", HOST, "-port", str(port_of(mapper))]))
+    epmd.wait_until("epmd listens", partial(is_listening, mapper))
     erlang = [
         f"-setcookie {secrets.token_hex(8)} -start_epmd false -kernel inet_dist_use_interface {{127,0,0,1}}",
         # Threads must not spin while they wait, because all servers share the cores.
@@ -45,7 +45,7 @@ def start_rabbitmq(stack: ExitStack, program: Path) -> list[tuple[int, str]]:
             # With this, the script replaces itself with the server, which is then our own child.
             "RUNNING_UNDER_SYSTEMD=true",
         ]
-        node = stack.enter_context(Process(["env", *variables, program]))
-        node.wait_for("RabbitMQ listens", partial(is_listening, address))
+        node = stack.enter_context(running_process(["env", *variables, program]))
+        node.wait_until("RabbitMQ listens", partial(is_listening, address))
         nodes.append((int(pid_file.read_text()), address))
     return nodes

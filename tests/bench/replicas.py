@@ -5,8 +5,10 @@ from contextlib import closing
 from functools import partial
 
 import loads
+from harness.node import Node
+from harness.waiting import wait_until
 from loads import Results
-from servers import Http, Node, idle_cpu_percent, running_cluster, wait_until
+from servers import Http, idle_cpu_percent, is_replicated, running_cluster
 from settings import Settings
 from tables import in_turn, number, print_head, print_row, ratio
 
@@ -47,7 +49,7 @@ def idle_topics(settings: Settings) -> None:
         running_cluster(settings.grapevine, load.nodes, load.node_flags) as full,
     ):
         make_idle_topics(full[0], count)
-        wait_until("the idle topics have their replicas", full[0].is_replicated, pause=1)
+        wait_until("the idle topics have their replicas", partial(is_replicated, full[0]), pause=1)
         # Until the new topics are synced, and gossip has spread them.
         time.sleep(5 * settings.seconds)
         idle_empty, idle_full = idle_cpu_percent([empty[0], full[0]], 5 * settings.seconds)

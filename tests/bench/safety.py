@@ -10,8 +10,10 @@ from functools import partial
 from pathlib import Path
 
 import loads
+from harness.process import Process
+from harness.waiting import wait_until
 from loads import Load, Results
-from servers import Process, cpu_seconds, free_address, wait_until
+from servers import cpu_seconds, free_address, running_process
 from settings import Settings
 from tables import in_turn, number, print_head, print_row
 
@@ -48,7 +50,8 @@ def start_jetstream(stack: ExitStack, programs: Path, syncs: bool) -> list[tuple
         }
         file = data / f"{index}.conf"
         file.write_text(json.dumps(config))
-        servers.append((stack.enter_context(Process([str(programs / "nats-server"), "-c", str(file)])), address))
+        server = stack.enter_context(running_process([programs / "nats-server", "-c", file]))
+        servers.append((server, address))
     return servers
 
 

@@ -1,21 +1,17 @@
 """Real nodes on this machine, and a consumer to put in front of them."""
 
-import ctypes
 import json
 import os
 import re
 import shutil
-import signal
-import socket
-import struct
-import subprocess
 import tempfile
 import time
-import urllib.parse
-import urllib.request
 from pathlib import Path
 
-from network import GOSSIP_PORT, Machine
+from harness import machines
+from harness.node import Node
+from harness.process import Process
+from harness.wire import MESSAGE, Access, Connection
 
 PROGRAM = Path(os.environ.get("GRAPEVINE", Path(__file__).parents[2] / "target/debug/grapevine"))
 
@@ -24,9 +20,10 @@ START_SECONDS = 20
 ANSWER_SECONDS = 20
 POLL_SECONDS = 0.02
 
-PR_SET_PDEATHSIG = 1
+# A server ends when the tests do, even if they are killed.
+END_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
 
-PORTS = {"tcp": 4150, "http": 4151, "lookup-tcp": 4160, "lookup-http": 4161, "gossip": GOSSIP_PORT}
+PORTS = {"tcp": 4150, "http": 4151, "lookup-tcp": 4160, "lookup-http": 4161, "gossip": 4162}
 
 # With `-http-auth`, joe may read and ann may do everything. Tests are ann, unless they use the browser.
 SECRET = "ann's secret"
@@ -42,8 +39,6 @@ http = ["admin"]
 permit = [{{ topic = ".*", channels = [".*"], permissions = ["subscribe", "publish"] }}]
 """
 
-MESSAGE = 2
-
 
 def wait(condition, what, seconds=ANSWER_SECONDS, state=str):
     """What `condition` returns as soon as that is something. If it does not, `state` says what there is instead."""
@@ -54,133 +49,75 @@ def wait(condition, what, seconds=ANSWER_SECONDS, state=str):
     return found
 
 
-def _end_with_parent():
-    """A node ends when the tests do, even if they are killed."""
-    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+def _logged(server, find, what):
+    """What `find` returns for the first line of the server's log in which it finds something."""
+    def look():
+        server.check_running()
+        *whole_lines, _ = server.log.read_text().split("\n")
+        return next(filter(None, map(find, whole_lines)), None)
+    return wait(look, f"{what} in {server.log}", START_SECONDS)
 
 
-class Server:
-    """A process that logs to a file."""
-
-    def __init__(self, command, log_file):
-        self._log = log_file
-        with open(self._log, "wb") as log:
-            self._process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, preexec_fn=_end_with_parent)
-
-    def _logged(self, find, what):
-        """What `find` returns for the first line of the log in which it finds something."""
-        def look():
-            assert self._process.poll() is None, f"the server has ended:\n{self._log.read_text()}"
-            *whole_lines, _ = self._log.read_text().split("\n")
-            return next(filter(None, map(find, whole_lines)), None)
-        return wait(look, f"{what} in {self._log}", START_SECONDS)
-
-    def kill(self):
-        """Ends it as a crash would."""
-        self._process.kill()
-        self._process.wait()
+def _logged_port(node, message, field):
+    """The port that a node has bound, by its line of the log with this message."""
+    def find(line):
+        entry = json.loads(line)
+        return entry.get("message") == message and entry[field]
+    return int(_logged(node, find, message).rpartition(":")[2])
 
 
-class Admin(Server):
+class Admin:
     """A standalone nsqadmin at `http`, which asks `nodes`. It has its pages where a node has them."""
 
     def __init__(self, nodes):
         self._folder = Path(tempfile.mkdtemp(prefix="grapevine-browser-"))
-        command = [PROGRAM, "nsqadmin", "-http-address=127.0.0.1:0", "-base-path=/admin",
+        command = [*END_WITH_PARENT, PROGRAM, "nsqadmin", "-http-address=127.0.0.1:0", "-base-path=/admin",
                    *(f"-nsqd-http-address={node.http}" for node in nodes)]
-        super().__init__(command, self._folder / "log")
-        self.http = self._logged(re.compile(r"HTTP: listening.*?([\d.]+:\d+)").search, "the address")[1]
+        self._process = Process("nsqadmin", command, self._folder / "log")
+        self._process.launch()
+        self.http = _logged(self._process, re.compile(r"HTTP: listening.*?([\d.]+:\d+)").search, "the address")[1]
 
     def close(self):
-        self.kill()
+        self._process.discard()
         shutil.rmtree(self._folder)
-
-
-class Node(Server):
-    """A node. `http`, `tcp` and `gossip` are its addresses, `host:port`."""
-
-    def __init__(self, folder, seed=None, host="127.0.0.1", ports=None, wrap=(), auth_file=None, flags=()):
-        """The system chooses the ports that `ports` does not name. `wrap` is a command that starts another."""
-        folder.mkdir()
-        ports = dict.fromkeys(("tcp", "http", "lookup-http", "lookup-tcp", "gossip"), 0) | (ports or {})
-        command = [
-            *wrap, PROGRAM, "nsqd", "-log-format=json", f"-data-path={folder}", f"-broadcast-address={host}",
-            "-https-address=", "-max-heartbeat-interval=15m", *flags,
-            *(f"-{name}-address={host}:{port}" for name, port in ports.items()),
-        ]
-        self.secret = auth_file and SECRET
-        if auth_file:
-            command += ["-http-auth", f"-auth-file={auth_file}"]
-        if seed:
-            command.append(f"-gossip-seed-address={seed.gossip}")
-        super().__init__(command, folder / "log")
-        self.gossip = self._told("gossip", "bound")
-        self.http = self._told("HTTP: listening", "address")
-        self.tcp = self._told("TCP: listening", "address")
-
-    def _told(self, message, field):
-        """What the log says about a port."""
-        def find(line):
-            entry = json.loads(line)
-            return entry.get("message") == message and entry[field]
-        return self._logged(find, message)
-
-    def ask(self, path, body=None, method=None, **query):
-        """The answer to GET, or to POST if there is a body."""
-        url = f"http://{self.http}{path}?{urllib.parse.urlencode(query)}"
-        headers = {"Authorization": f"Bearer {self.secret}"} if self.secret else {}
-        request = urllib.request.Request(url, body, headers, method=method)
-        with urllib.request.urlopen(request, timeout=ANSWER_SECONDS) as answer:
-            return answer.read()
-
-    def producers(self):
-        """The nodes that it lists."""
-        return json.loads(self.ask("/nodes"))["producers"]
-
-    def topics(self):
-        """Its topics by name, each with its channels by name, as `/stats` has them."""
-        topics = json.loads(self.ask("/stats", format="json"))["topics"]
-        for topic in topics:
-            topic["channels"] = {channel["channel_name"]: channel for channel in topic["channels"]}
-        return {topic["topic_name"]: topic for topic in topics}
-
-    def channel(self, topic, name):
-        return self.topics()[topic]["channels"][name]
-
-    def create(self, topic, *channels):
-        self.ask("/topic/create", b"", topic=topic)
-        for channel in channels:
-            self.ask("/channel/create", b"", topic=topic, channel=channel)
-
-    def policies(self):
-        return json.loads(self.ask("/config/policy", format="json"))["text"]
-
-    def publish(self, topic, *messages):
-        self.ask("/mpub", "\n".join(messages).encode(), topic=topic)
 
 
 class Cluster:
     """Nodes that know each other."""
 
     def __init__(self, count=3, has_login=False, has_machines=False):
-        """With `has_machines`, each node has a machine of its own, and can be cut off."""
+        """With `has_machines`, which only one cluster may set, each node has a machine that can be cut off."""
         self._folder = Path(tempfile.mkdtemp(prefix="grapevine-browser-"))
         self.nodes = []
         self.consumers = []
-        self._machines = [Machine() for _ in range(count)] if has_machines else []
+        self._machines = [machines.Machine(number + 1) for number in range(count)] if has_machines else []
         self._auth_file = self._folder / "auth.toml" if has_login else None
         if has_login:
             self._auth_file.write_text(CLIENTS)
         for machine in self._machines:
-            self.add(host=machine.address, ports=PORTS, wrap=machine.wrap)
+            self.add(host=machine.address, ports=PORTS, wrap=machine.prefix)
         while len(self.nodes) < count:
             self.add()
 
-    def add(self, **options):
-        """One node more, with the options of Node; all others know it when this returns."""
-        seed = self.nodes[0] if self.nodes else None
-        node = Node(self._folder / f"node{len(self.nodes) + 1}", seed, auth_file=self._auth_file, **options)
+    def add(self, host="127.0.0.1", ports=None, wrap=(), flags=()):
+        """One node more; all others know it when this returns.
+
+        Without `ports`, the system chooses them. `wrap` is a command that starts another.
+        """
+        flags = ["-log-format=json", "-https-address=", "-max-heartbeat-interval=15m", *flags]
+        access = Access()
+        if self._auth_file:
+            flags += ["-http-auth", f"-auth-file={self._auth_file}"]
+            access.secret = SECRET
+        if self.nodes:
+            flags.append(f"-gossip-seed-address={self.nodes[0].gossip}")
+        program = [*END_WITH_PARENT, *wrap, PROGRAM, "nsqd"]
+        node = Node(f"node{len(self.nodes) + 1}", self._folder, program, host, ports or dict.fromkeys(PORTS, 0), flags,
+                    access, ANSWER_SECONDS)
+        node.launch()
+        node.ports["gossip"] = _logged_port(node, "gossip", "bound")
+        node.ports["http"] = _logged_port(node, "HTTP: listening", "address")
+        node.ports["tcp"] = _logged_port(node, "TCP: listening", "address")
         self.nodes.append(node)
         self.wait_for_all()
         return node
@@ -191,7 +128,7 @@ class Cluster:
         wait(lambda: all(len(node.producers()) == len(living) for node in living), "all nodes know each other")
 
     def living(self):
-        return [node for node in self.nodes if node._process.poll() is None]
+        return [node for node in self.nodes if node.is_started]
 
     def publish(self, topic, count=1):
         """`count` messages through each node; when this returns, each knows that all have the topic."""
@@ -206,25 +143,18 @@ class Cluster:
              f"all list {topic}")
 
     def set_policies(self, text):
-        self.nodes[0].ask("/config/policy", text.encode(), "PUT")
+        self.nodes[0].ask("PUT", "/config/policy", text.encode())
         wait(lambda: all(node.policies() == text for node in self.living()), "all nodes have the policies")
 
     def cut(self, only_gossip=False):
         """Cuts the network between the last node and the others."""
-        *others, last = self._machines
-        last.ignore(others, only_gossip)
-        for machine in others:
-            machine.ignore([last], only_gossip)
-
-    def mend(self):
-        for machine in self._machines:
-            machine.listen()
+        machines.partition([self._machines[-1].address], PORTS["gossip"] if only_gossip else None)
 
     def close(self):
         for consumer in self.consumers:
             consumer.close()
         for node in self.nodes:
-            node.kill()
+            node.discard()
         for machine in self._machines:
             machine.close()
         shutil.rmtree(self._folder)
@@ -234,28 +164,21 @@ class Consumer:
     """A connection that is subscribed. It takes up to `ready` messages, and answers only in `take`."""
 
     def __init__(self, node, topic, channel, ready=0, **identity):
-        host, port = node.tcp.split(":")
-        self._socket = socket.create_connection((host, int(port)), ANSWER_SECONDS)
-        self._frames = self._socket.makefile("rb")
+        # The secret follows IDENTIFY, as with stock clients.
+        self._connection = Connection(node.address("tcp"), Access(), ANSWER_SECONDS)
         # No test lasts until a heartbeat is due, or a message times out.
-        identity = json.dumps({"heartbeat_interval": 900_000, "msg_timeout": 900_000, **identity}).encode()
-        self.send(b"  V2IDENTIFY\n" + struct.pack(">I", len(identity)) + identity)
-        self._expect_ok()
-        if node.secret:
-            self.send(b"AUTH\n" + struct.pack(">I", len(node.secret)) + node.secret.encode())
-            assert self.read()[0] == 0, "the node takes the secret"
-        self.send(f"SUB {topic} {channel}\n".encode())
-        self._expect_ok()
-        self.send(f"RDY {ready}\n".encode())
-
-    def _expect_ok(self):
-        answer = self.read()
-        assert answer == (0, b"OK"), answer
+        identity = {"heartbeat_interval": 900_000, "msg_timeout": 900_000, **identity}
+        self._connection.command("IDENTIFY", json.dumps(identity).encode())
+        if node.access.secret:
+            self._connection.answer_to("AUTH", node.access.secret.encode())
+        self._connection.command(f"SUB {topic} {channel}")
+        self.send(f"RDY {ready}")
 
     def read(self):
         """Kind and content of the next frame."""
-        size, kind = struct.unpack(">II", self._frames.read(8))
-        return kind, self._frames.read(size - 4)
+        frame = self._connection.frame(ANSWER_SECONDS)
+        assert frame is not None, f"no frame within {ANSWER_SECONDS} s"
+        return frame
 
     def take(self, count, answer="FIN {}"):
         """The bodies of the next messages. Each gets `answer`, with its id."""
@@ -263,13 +186,12 @@ class Consumer:
         while len(bodies) < count:
             kind, frame = self.read()
             if kind == MESSAGE:
-                self.send(f"{answer}\n".format(frame[10:26].decode()).encode())
+                self.send(answer.format(frame[10:26].decode()))
                 bodies.append(frame[26:])
         return bodies
 
-    def send(self, command):
-        self._socket.sendall(command)
+    def send(self, line):
+        self._connection.send(line)
 
     def close(self):
-        self._frames.close()
-        self._socket.close()
+        self._connection.close()

@@ -12,17 +12,17 @@ namespace of their own. GRAPEVINE names another program than target/debug/grapev
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
-import network
 import pytest
 import shop
 from chromium import Browser
 from cluster import Cluster
+from harness import machines
 
 
 def pytest_configure(config):
     # The workers inherit the network.
     if not hasattr(config, "workerinput"):
-        network.enter()
+        machines.enter_own_network()
 
 
 @pytest.fixture(scope="session")

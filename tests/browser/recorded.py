@@ -69,7 +69,7 @@ class _Request(BaseHTTPRequestHandler):
         query = dict(parse_qsl(url.query, keep_blank_values=True))
         status = HTTPStatus.OK
         if url.path != "/history":
-            body = self.server.node.ask(url.path, **query)
+            body = self.server.node.ask("GET", url.path, **query)
         elif self.server.since is None:
             status, body = HTTPStatus.NOT_FOUND, b'{"message":"NOT_FOUND"}'
         else:

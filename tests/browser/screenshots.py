@@ -17,7 +17,8 @@ import time
 from pathlib import Path
 
 from chromium import Browser
-from cluster import MESSAGE, PORTS, Cluster, Consumer
+from cluster import PORTS, Cluster, Consumer
+from harness.wire import MESSAGE
 
 IMAGES = Path(__file__).parents[2] / "docs/images"
 HOSTS = {f"queue-{number}": f"127.0.0.1{number}" for number in range(1, 5)}
@@ -62,8 +63,6 @@ LIBRARIES = ("go-nsq/1.1.0", "pynsq/0.9.1", "nsqjs/0.13.0")
 # One message of so many is given back once.
 REQUEUED_OF = 50
 
-RESPONSE = 0
-
 
 class Worker(Consumer, threading.Thread):
     """A consumer that works."""
@@ -80,15 +79,13 @@ class Worker(Consumer, threading.Thread):
         taken = 0
         while True:
             kind, body = self.read()
-            if kind == RESPONSE:
-                self.send(b"NOP\n")
-            elif kind == MESSAGE:
+            if kind == MESSAGE:
                 taken += 1
-                attempts, message = body[8:10], body[10:26]
+                attempts, message = body[8:10], body[10:26].decode()
                 time.sleep(self._seconds)
                 is_first = attempts == b"\0\1"
                 back = is_first and taken % REQUEUED_OF == 0
-                self.send(b"REQ %s 2000\n" % message if back else b"FIN %s\n" % message)
+                self.send(f"REQ {message} 2000" if back else f"FIN {message}")
 
 
 def trade(nodes):

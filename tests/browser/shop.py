@@ -34,7 +34,7 @@ def fill(cluster):
         fast = Consumer(node, "orders", "billing", 6, client_id="fast", hostname="shop-1", user_agent="go-nsq/1.1.0")
         node.publish("orders", *orders[:6])
         fast.take(6)
-        fast.send(b"RDY 0\n")
+        fast.send("RDY 0")
         wait(lambda node=node: node.channel("orders", "billing")["clients"][0]["ready_count"] == 0, "fast rests")
         slow = Consumer(node, "orders", "billing", 1, client_id="slow", hostname="shop-2", user_agent=ODD)
         node.publish("orders", *orders[6:])

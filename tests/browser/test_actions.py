@@ -177,9 +177,9 @@ def test_a_long_body_is_cut_and_can_be_read_whole(cluster, topic, browser):
 
 def test_a_rejected_job_is_found_by_the_id_that_its_worker_saw(cluster, topic, browser):
     node = cluster.nodes[0]
-    jobs = json.loads(node.ask("/message/take", b"", topic=topic, channel="billing", count=2))["messages"]
+    jobs = json.loads(node.ask("POST", "/message/take", topic=topic, channel="billing", count=2))["messages"]
     for job, reason in zip(jobs, ["<b>no such customer</b>", "long " * 200 + "end"], strict=True):
-        node.ask("/message/reject", b"", receipt=job["receipt"], reason=reason)
+        node.ask("POST", "/message/reject", receipt=job["receipt"], reason=reason)
     browser.open(node, f"/topics/{topic}/billing/dead")
     browser.shows("2 dead letters", "<b>no such customer</b>")
     assert browser.all(".letters th code") == [job["id"] for job in reversed(jobs)]

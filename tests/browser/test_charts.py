@@ -1,6 +1,5 @@
 """The charts of the last hour and day."""
 
-import json
 import re
 from contextlib import ExitStack, closing
 
@@ -42,9 +41,9 @@ def unwatched():
         for node in cluster.nodes:
             node.create("orders", "billing")
         cluster.publish("orders", 5)
-        wait(lambda: all(json.loads(node.ask("/health/report", topic="orders", channel="billing"))["found"]
+        wait(lambda: all(node.get("/health/report", topic="orders", channel="billing")["found"]
                          for node in cluster.nodes), "the channel is measured")
-        cluster.nodes[0].ask("/cluster/pause", b"", topic="orders", channel="billing")
+        cluster.nodes[0].ask("POST", "/cluster/pause", topic="orders", channel="billing")
         yield cluster
 
 
@@ -152,7 +151,7 @@ def test_nodes_remember_what_happened_while_no_page_was_open(unwatched, browser)
     first, second = unwatched.nodes
 
     def is_recorded():
-        histories = [json.loads(node.ask("/history", topic="orders", channel="billing")) for node in (first, second)]
+        histories = [node.get("/history", topic="orders", channel="billing") for node in (first, second)]
         return all(one["samples"]["waiting"][-1] == 5 and one["events"][-1]["kind"] == "paused" for one in histories)
 
     wait(is_recorded, "both nodes have a sample")

@@ -3,7 +3,6 @@
 Each trouble has a cluster of its own with the queues of shop.py. The browser reaches it through a proxy, with a login.
 """
 
-import json
 import re
 from contextlib import ExitStack
 from typing import NamedTuple
@@ -13,6 +12,7 @@ import pytest
 import shop
 from chromium import PHONE
 from cluster import Cluster, wait
+from harness import machines
 from proxy import Proxy
 from selenium.webdriver.common.keys import Keys
 
@@ -51,15 +51,15 @@ class Site(NamedTuple):
 
     def queues(self):
         """The queues in the reports of all nodes in reach."""
-        return [queue for node in self.reached for queue in json.loads(node.ask("/health/report"))["queues"]]
+        return [queue for node in self.reached for queue in node.get("/health/report")["queues"]]
 
     def health(self):
-        return json.loads(self.cluster.nodes[0].ask("/admin/api/health"))
+        return self.cluster.nodes[0].get("/admin/api/health")
 
 
 def has_told_its_backlog(cluster):
     """Whether another node can say what the last one has."""
-    reports = [json.loads(node.ask("/health/report")) for node in cluster.nodes[:-1]]
+    reports = [node.get("/health/report") for node in cluster.nodes[:-1]]
     told = [one for report in reports for one in report["neighbours"]]
     return len({one["node"] for one in told if one["backlog"]["only_here"] == BACKLOG}) == len(cluster.nodes)
 
@@ -251,7 +251,7 @@ def test_the_trouble_ends_without_a_reload(site, browser):
 def finish_the_drain(site, browser):
     last = site.last
     go(browser, site, "/nodes")
-    last.ask("/channel/empty", b"", topic="orders", channel="billing")
+    last.ask("POST", "/channel/empty", topic="orders", channel="billing")
     browser.shows("drained, nothing left")
     browser.press("End the drain")
     browser.shows("The node accepts messages again.")
@@ -274,5 +274,5 @@ def mend_the_network(site, browser):
     site.cluster.cut()
     browser.open(site.proxy, "/cluster")
     browser.shows(f"{site.last.http} is down or unreachable")
-    site.cluster.mend()
+    machines.heal()
     browser.shows("All 3 members see each other", "went down")

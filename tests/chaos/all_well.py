@@ -14,9 +14,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from ledger import Ledger
-from nodes import HTTP, Node
-from plan import EVENTS, LATE, ORDERS, Queue
+from harness.cluster import HTTP
+from harness.ledger import Ledger, Queue
+from harness.node import Node
+from plan import EVENTS, LATE, ORDERS
+from timeline import Timeline
 
 WELL_FOR = 30.0
 PERIOD = 2.0
@@ -41,15 +43,16 @@ def says_well(status: bytes) -> bool:
 
 
 class AllWell:
-    def __init__(self, program: Path, ledger: Ledger, members: Sequence[Node]) -> None:
+    def __init__(self, program: Path, ledger: Ledger, timeline: Timeline, members: Sequence[Node]) -> None:
         self.program = program
         self.ledger = ledger
+        self.timeline = timeline
         self.members = members
         self.looks: list[Look] = []
 
     def watch(self, stop: threading.Event) -> None:
         while not stop.wait(PERIOD):
-            running = [node for node in self.members if node.process is not None]
+            running = [node for node in self.members if node.is_started]
             if running:
                 asked = running[len(self.looks) % len(running)]
                 command = [str(self.program), "status", "-json", f"-nsqd-http-address={asked.host}:{HTTP}"]
@@ -83,7 +86,7 @@ class AllWell:
 
     def refusing(self, nodes: frozenset[str], began: float, ended: float) -> Iterator[str]:
         """A node that an operator drains or removes refuses publishes on purpose."""
-        leaving = {step.node for step in self.ledger.steps if step.kind in ("remove", "replace", "scale-down")}
+        leaving = {step.node for step in self.timeline.steps if step.kind in ("remove", "replace", "scale-down")}
         pairs = {(node, topic) for node in nodes - leaving for topic in (ORDERS, EVENTS)}
         for message in self.ledger.messages.values():
             stored = (it for it in message.sends if it.outcome == "ok" and began < it.ended < ended)
@@ -91,7 +94,7 @@ class AllWell:
         return (f"{node} took no publish to {topic}" for node, topic in sorted(pairs))
 
     def waiting(self, consumed: Sequence[Queue], began: float, ended: float) -> Iterator[str]:
-        is_paused = any(pause.began < ended and began < pause.ended for pause in self.ledger.pauses)
+        is_paused = any(pause.began < ended and began < pause.ended for pause in self.timeline.pauses)
         first: dict[tuple[Queue, str], float] = {}
         for it in self.ledger.deliveries:
             first.setdefault((it.queue, it.message.id), it.at)

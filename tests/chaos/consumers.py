@@ -11,10 +11,11 @@ from contextlib import closing, suppress
 from functools import partial
 from urllib.parse import quote
 
-from ledger import Ledger, Message
-from nodes import GATEWAY_HTTP, GATEWAY_TCP, HTTP, TCP, Node
-from plan import BILLING, Plan, Queue
-from wire import MESSAGE, Address, Connection, request
+from harness.cluster import GATEWAY_HTTP, GATEWAY_TCP, HTTP, TCP
+from harness.ledger import Ledger, Message, Queue
+from harness.node import Node
+from harness.wire import MESSAGE, Address, Connection, request
+from plan import BILLING, Plan
 
 Client = Callable[[threading.Event], None]
 Session = Callable[[Address, threading.Event], None]

@@ -9,16 +9,20 @@ from pathlib import Path
 from all_well import AllWell
 from consumers import Client, consumers_of
 from failovers import scattered
-from ledger import Ledger
+from harness.cluster import HTTP, create_queues, running_cluster
+from harness.failures import Failure
+from harness.ledger import Ledger
+from harness.node import Node
+from harness.waiting import wait_for
+from harness.wire import request
 from manual import Manual
-from nodes import HTTP, Failure, Node, create_queues, running_cluster, wait_for
-from plan import EVENTS, LATE, ORDERS, SICKNESSES, Plan
+from plan import BILLING, EVENTS, GRAVES, LATE, ORDERS, SICKNESSES, Plan
 from publishers import Publisher
 from replicas import wait_until_settled
-from sickness import build_library
+from sickness import build_library, preload
 from steps import Operator
+from timeline import Timeline
 from verdict import Verdict, lost
-from wire import request
 
 # Messages that the nodes get before an episode with procedures, so that already the first has something to move. One
 # node gets far more, because a drain that needs long for a node's own messages hides that it ignores those of others.
@@ -28,7 +32,8 @@ BACKLOG, LARGE_BACKLOG, BACKLOG_PADDING = 50, 1000, 1000
 class Episode:
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
-        self.ledger = Ledger()
+        self.ledger = Ledger(dead_letters={BILLING: GRAVES})
+        self.timeline = Timeline()
         self.violations: list[str] = []
         self.summary = ""
         self.periods_well = 0
@@ -39,18 +44,25 @@ class Episode:
         flags = plan.flags()
         spares = len(flags) - plan.size
         library = build_library(folder) if any(step.kind in SICKNESSES for step in plan.steps) else None
+
+        def prepare_node(node: Node) -> None:
+            if library is not None:
+                preload(node, library)
+
         try:
-            with running_cluster(program, folder, flags, "gateway" in plan.features, spares, library) as nodes:
+            with running_cluster(program, folder, flags, "gateway" in plan.features, spares, prepare_node) as nodes:
                 manual = Manual(program, nodes, plan.draw("commands"), self.ledger.note)
                 self.prepare(manual.members)
-                self.play(nodes, manual, AllWell(program, self.ledger, manual.members))
+                self.play(nodes, manual, AllWell(program, self.ledger, self.timeline, manual.members))
         except Failure as failure:
             self.violations.append(f"{failure.kind}: {failure}")
         if not self.plan.has_home():
-            self.ledger.scattered += scattered(nodes, self.ledger.steps, self.ledger.log_sizes)
-        verdict = Verdict(self.plan, self.ledger)
+            self.timeline.scattered += scattered(nodes, self.timeline.steps, self.timeline.log_sizes)
+        for period in self.timeline.scattered:
+            self.ledger.notes.append((period.began, f"the chapters of {period.node} go to several nodes"))
+        verdict = Verdict(self.plan, self.ledger, self.timeline)
         self.violations += [*(panic for node in nodes for panic in node.panics()), *verdict.violations()]
-        acknowledged = sum(message.is_acknowledged() for message in self.ledger.messages.values())
+        acknowledged = len(self.ledger.acknowledged())
         if not acknowledged:
             self.violations.append("stuck: no publish was acknowledged")
         self.summary = f"{self.ledger.now():.0f} s, {acknowledged} messages, {len(self.ledger.deliveries)} deliveries"
@@ -81,7 +93,7 @@ class Episode:
                 it.fill(LARGE_BACKLOG if it.node is fullest else BACKLOG, BACKLOG_PADDING)
         with running([it for clients in consumers.values() for it in clients], self.violations):
             with running([all_well.watch, *(it.run for it in publishers)], self.violations):
-                operator = Operator(plan, ledger, nodes, manual)
+                operator = Operator(plan, ledger, self.timeline, nodes, manual)
                 for step in plan.steps:
                     operator.perform(step)
                 self.wait_for_publishers(members)

@@ -8,9 +8,9 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from ledger import Period
-from nodes import Node
+from harness.node import Node
 from plan import ORDERS
+from timeline import Period
 
 IDENTITY = re.compile(rb"INFO: gossip node=(\w+)")
 # A handover logs this too.

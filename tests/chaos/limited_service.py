@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from nodes import wait_for
+from harness.waiting import wait_for
 from stock import running
 
 NGINX_PORT = 24180

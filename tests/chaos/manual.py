@@ -10,7 +10,10 @@ import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from nodes import GOSSIP, HTTP, PATIENCE, Failure, Node, has_flag, wait_for
+from harness.cluster import GOSSIP, HTTP, has_flag
+from harness.failures import Failure
+from harness.node import Node
+from harness.waiting import PATIENCE, wait_for
 from replicas import wait_until_acquainted
 
 
@@ -26,8 +29,8 @@ class Manual:
         """Those of `nodes` that do not run are the spares. `patience` is the number of seconds for one command."""
         self.program = program
         # The nodes that are to run now. Clients read this list, so it is only changed in place.
-        self.members = [node for node in nodes if node.process]
-        self.spares = [node for node in nodes if not node.process]
+        self.members = [node for node in nodes if node.is_started]
+        self.spares = [node for node in nodes if not node.is_started]
         self.folder = nodes[0].data.parent
         self.draw = draw
         self.note = note

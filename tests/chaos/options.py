@@ -2,9 +2,7 @@
 
 import argparse
 import random
-import signal
 import sys
-import tempfile
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
@@ -20,17 +18,6 @@ def parser(description: str | None, optional: Sequence[str]) -> argparse.Argumen
                         help=f"leaves out: {', '.join(optional)}")  # fmt: skip
     it.add_argument("--out", type=Path, help="where logs and data stay after a failure (default: the temporary folder)")
     return it
-
-
-def exit_on_sigterm() -> None:
-    """So that the nodes are ended too."""
-    signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
-
-
-def new_folder(out: Path | None, name: str) -> Path:
-    if out is not None:
-        out.mkdir(parents=True, exist_ok=True)
-    return Path(tempfile.mkdtemp(prefix=f"grapevine-{name}-", dir=out)).resolve()
 
 
 def print_failure(

@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-import machines
-from homes import find_home
-from nodes import Node
+from harness import machines
+from harness.homes import find_home
+from harness.node import Node
 from zones import Cluster
 
 CUT_SECONDS = 30

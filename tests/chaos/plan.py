@@ -4,9 +4,10 @@ import random
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from harness.ledger import Queue
+
 # Policies apply to `orders`. `events` has none, and its channel `late` is read only at the end, from the disks.
 ORDERS, EVENTS, DEAD = "orders", "events", "orders.billing.dead"
-Queue = tuple[str, str]
 BILLING, AUDIT = (ORDERS, "billing"), (ORDERS, "audit")
 LIVE, LATE = (EVENTS, "live"), (EVENTS, "late")
 GRAVES = (DEAD, "graves")

@@ -8,18 +8,22 @@ destroy one machine too. New nodes then bring the cluster back to its size.
 import time
 from collections.abc import Callable
 
-from ledger import Ledger, Message, Period
+from harness.ledger import Ledger, Message
+from harness.node import Node
 from manual import Manual
-from nodes import Node
 from plan import Plan, Step
 from snapshot import Snapshot
+from timeline import Period, Timeline
 
 
 class Procedures:
-    def __init__(self, plan: Plan, ledger: Ledger, manual: Manual, prepare: Callable[[Node], None]) -> None:
+    def __init__(
+        self, plan: Plan, ledger: Ledger, timeline: Timeline, manual: Manual, prepare: Callable[[Node], None]
+    ) -> None:
         """`prepare` gets each new node before clients do."""
         self.plan = plan
         self.ledger = ledger
+        self.timeline = timeline
         self.manual = manual
         self.members = manual.members
         self.prepare = prepare
@@ -33,7 +37,7 @@ class Procedures:
         wanted = self.wanted(replicated_until)
         victim = self.draw.choice(self.members) if step.loses_machine else None
         if victim:
-            self.ledger.losses.append(Period("lost-disk", victim.name, snapshot.at))
+            self.timeline.losses.append(Period("lost-disk", victim.name, snapshot.at))
             victim.check_running()
             self.manual.destroy(victim)
         self.check(snapshot, step.kind, wanted)

@@ -9,10 +9,12 @@ import threading
 from collections.abc import Collection, Sequence
 from functools import partial
 
-from ledger import Ledger, Message, Send
-from nodes import GATEWAY_HTTP, GATEWAY_TCP, HTTP, TCP, Node, wait_for
+from harness.cluster import GATEWAY_HTTP, GATEWAY_TCP, HTTP, TCP
+from harness.ledger import Ledger, Message
+from harness.node import Node
+from harness.waiting import wait_for
+from harness.wire import Connection, request, sized
 from plan import EVENTS, ORDERS
-from wire import Connection, Refused, request, sized
 
 KEYS = 4
 FILL_BATCH = 100
@@ -89,23 +91,17 @@ class Publisher:
             is_poison="dead-letters" in self.features and self.topic == ORDERS and self.draw.random() < 0.04,
         )
         self.sent.append(message)
-        self.ledger.messages[message.id] = message
-        return message
+        return self.ledger.add(message)
 
     def publish(self, batch: list[Message]) -> bool:
-        bodies = [message.body(len(message.sends)) for message in batch]
         node = self.draw.choice(list(self.targets))
-        send = Send(self.ledger.now(), node.name, node.disk)
-        for message in batch:
-            message.sends.append(send)
         try:
-            self.transmit(node, bodies, int(batch[0].delay * 1000))
-            send.outcome = "ok"
-        except OSError as error:
-            send.outcome = "refused" if isinstance(error, Refused) else "unknown"
+            with self.ledger.sending(batch, node.name, node.disk) as bodies:
+                self.transmit(node, bodies, int(batch[0].delay * 1000))
+        except OSError:
             self.disconnect(node)
-        send.ended = self.ledger.now()
-        return send.outcome == "ok"
+            return False
+        return True
 
     def transmit(self, node: Node, bodies: list[bytes], delay_ms: int) -> None:
         address = (node.host, self.port)

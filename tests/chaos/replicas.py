@@ -4,7 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from nodes import Node, wait_for
+from harness.node import Node
+from harness.waiting import wait_for
 from segments import Damaged, records_of_log
 
 

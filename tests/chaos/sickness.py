@@ -7,8 +7,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from ledger import Ledger
-from nodes import GOSSIP, Failure, Node
+from harness.cluster import GOSSIP
+from harness.failures import Failure
+from harness.ledger import Ledger
+from harness.node import Node
 from plan import EVENTS, ORDERS
 
 # Seconds after the beginning of a sickness by which the other nodes must have gone on. `-takeover-after` is 2 s.
@@ -22,9 +24,14 @@ def build_library(folder: Path) -> Path:
     return library
 
 
+def preload(node: Node, library: Path) -> None:
+    """Gives the node the library from its next start on. It is switched on by files that begin with `SICKNESS`."""
+    node.environment |= {"LD_PRELOAD": str(library), "SICKNESS": f"{node.data}-has"}
+
+
 @contextmanager
 def marked(node: Node, kind: str) -> Iterator[None]:
-    mark = Path(f"{node.sickness}.{kind}")
+    mark = Path(f"{node.environment['SICKNESS']}.{kind}")
     mark.touch()
     try:
         yield

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from ledger import Ledger, Message
-from nodes import Failure, Node
-from plan import Queue
+from harness.failures import Failure
+from harness.ledger import Ledger, Message, Queue
+from harness.node import Node
 
 # As `Message.body` writes it. It has no other closing brace, so a body that was written in part does not match.
 BODY = re.compile(rb'\{"id": "([^"]+)", "key": "[^"]*", "send": \d+, "padding": "[^"]*"\}')
@@ -33,8 +33,7 @@ def frozen(nodes: Sequence[Node]) -> Iterator[None]:
             node.send(signal.SIGSTOP)
             stack.callback(node.send, signal.SIGCONT)
         for node in nodes:
-            assert node.process is not None
-            os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+            os.waitid(os.P_PID, node.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         yield
 
 

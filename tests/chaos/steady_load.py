@@ -14,9 +14,9 @@ from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from homes import TOPIC
-from nodes import GATEWAY_TCP, TCP
-from wire import ERROR, MESSAGE, RESPONSE, sized
+from harness.cluster import GATEWAY_TCP, TCP
+from harness.homes import TOPIC
+from harness.wire import ERROR, MESSAGE, RESPONSE, sized
 
 CHANNEL = "billing"
 PUBLISHES_PER_SECOND = 50

@@ -10,23 +10,28 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from failovers import log_sizes
-from ledger import Ledger, Period
+from harness.cluster import create_queues
+from harness.ledger import Ledger
+from harness.node import Node
 from manual import Manual
-from nodes import Node, create_queues
 from plan import BILLING, ORDERS, PROCEDURES, SICKNESSES, Plan, Step
 from procedures import Procedures
 from replicas import wait_until_settled, wait_until_whole
 from rot import choose_spot
 from sickness import check_others_went_on, make_sick
+from timeline import Period, Timeline
 
 
 class Operator:
-    def __init__(self, plan: Plan, ledger: Ledger, all_nodes: Sequence[Node], manual: Manual) -> None:
+    def __init__(
+        self, plan: Plan, ledger: Ledger, timeline: Timeline, all_nodes: Sequence[Node], manual: Manual
+    ) -> None:
         self.ledger = ledger
+        self.timeline = timeline
         self.all_nodes = all_nodes
         self.nodes = manual.members
         self.draw = plan.draw("damage")
-        self.procedures = Procedures(plan, ledger, manual, self.pause_new_node)
+        self.procedures = Procedures(plan, ledger, timeline, manual, self.pause_new_node)
         self.pause_request: str | None = None
 
     def perform(self, step: Step) -> None:
@@ -37,8 +42,8 @@ class Operator:
             wait_until_settled(self.nodes)
             kind = f"damage+{step.restart}" if step.kind == "damage" and step.restart else step.kind
             period = Period(kind, node.name, self.ledger.now())
-            self.ledger.steps.append(period)
-            self.ledger.log_sizes.append(log_sizes(self.all_nodes))
+            self.timeline.steps.append(period)
+            self.timeline.log_sizes.append(log_sizes(self.all_nodes))
             if step.kind in PROCEDURES:
                 self.ledger.note(f"step: {kind} {node.name} ({node.host})")
                 self.procedures.perform(step, node, replicated_until)
@@ -47,7 +52,7 @@ class Operator:
                 self.disturb(step, node)
             self.ledger.note(f"step: {kind} {node.name} is over")
             wait_until_settled(self.nodes)
-            for it in (period, *self.ledger.losses):
+            for it in (period, *self.timeline.losses):
                 it.ended = min(it.ended, self.ledger.now())
 
     def disturb(self, step: Step, node: Node) -> None:
@@ -106,7 +111,7 @@ class Operator:
         self.pause_request = f"/{what}/pause?{query}"
         self.tell(self.nodes, self.pause_request)
         period = Period(what, "", self.ledger.now())
-        self.ledger.pauses.append(period)
+        self.timeline.pauses.append(period)
         yield
         period.ended = self.ledger.now()
         self.pause_request = None

@@ -17,7 +17,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from nodes import GATEWAY_HTTP, GATEWAY_TCP, Exited
+from harness.cluster import GATEWAY_HTTP, GATEWAY_TCP
+from harness.failures import Exited
 
 HERE = Path(__file__).resolve().parent
 

@@ -5,8 +5,9 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
 
-from ledger import Delivery, Ledger, Message
-from plan import AUDIT, BILLING, GRAVES, ORDERS, Plan, Queue
+from harness.ledger import Delivery, Ledger, Message, Queue
+from plan import AUDIT, BILLING, GRAVES, ORDERS, Plan
+from timeline import Timeline
 
 LOST_DISKS = ("lost-disk", "empty-disk", "forget")
 KILLS = ("kill", "damage+kill", "crash-loop", *LOST_DISKS)
@@ -14,9 +15,10 @@ OUTAGES = (*KILLS, "freeze", "hang", "flap")
 
 
 class Verdict:
-    def __init__(self, plan: Plan, ledger: Ledger) -> None:
+    def __init__(self, plan: Plan, ledger: Ledger, timeline: Timeline) -> None:
         self.plan = plan
         self.ledger = ledger
+        self.timeline = timeline
         self.deliveries = sorted(ledger.deliveries, key=lambda delivery: delivery.at)
         self.excused: Counter[str] = Counter()
 
@@ -34,7 +36,7 @@ class Verdict:
     def happened(self, kinds: Collection[str], node: str | None, began: float, ended: float) -> bool:
         return any(
             step.kind in kinds and node in (None, step.node) and step.began <= ended and began <= step.ended
-            for step in (*self.ledger.steps, *self.ledger.losses)
+            for step in (*self.timeline.steps, *self.timeline.losses)
         )
 
     def early(self) -> Iterator[str]:
@@ -46,7 +48,7 @@ class Verdict:
 
     def paused(self) -> Iterator[str]:
         """What is published during a pause comes after it. A crash may forget the pause, which is in the journal."""
-        for pause in self.ledger.pauses:
+        for pause in self.timeline.pauses:
             queues = (BILLING, AUDIT) if pause.kind == "topic" else (BILLING,)
             for it in self.deliveries:
                 if it.queue in queues and pause.began < it.message.sends[it.send].began and it.at < pause.ended:
@@ -128,7 +130,8 @@ class Verdict:
     def was_scattered(self, message: Message, until: float) -> bool:
         """Whether the chapters of its writer went to several nodes while the message waited."""
         began = message.sends[0].began
-        return any(it.node == message.node and it.began <= until and began <= it.ended for it in self.ledger.scattered)
+        scattered = self.timeline.scattered
+        return any(it.node == message.node and it.began <= until and began <= it.ended for it in scattered)
 
     def stepped_back(self, queue: Queue) -> Iterator[str]:
         """Only a fault makes a node forget that a message was finished, so without one no key goes back."""

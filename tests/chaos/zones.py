@@ -5,9 +5,10 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-import machines
-from disks import Disk
-from nodes import GATEWAY_HTTP, GATEWAY_TCP, GOSSIP, HTTP, TCP, Node
+from harness import machines
+from harness.cluster import GOSSIP, usual_ports
+from harness.disks import Disk
+from harness.node import Node
 
 
 @dataclass
@@ -31,13 +32,8 @@ def cluster_in_zones(
         seeds = [f"-gossip-seed-address={host.address}:{GOSSIP}" for host in hosts]
         cluster = Cluster(zones, [], [])
         for number, (host, zone) in enumerate(zip(hosts, zones, strict=True), start=1):
-            ports = {"tcp": TCP, "http": HTTP, "gossip": GOSSIP}
-            if gateway:
-                ports |= {"gateway-tcp": GATEWAY_TCP, "gateway-http": GATEWAY_HTTP}
-            addresses = [f"-{name}-address={host.address}:{port}" for name, port in ports.items()]
-            identity = [f"-broadcast-address={host.address}", f"-node-id={number}", f"-topology-zone={zone}"]
-            command = [*host.prefix, str(program), "nsqd", *addresses, *seeds, *identity, *flags]
-            node = Node(f"n{number}", host.address, folder, command)
+            own = [*seeds, f"-node-id={number}", f"-topology-zone={zone}", *flags]
+            node = Node(f"n{number}", folder, [*host.prefix, program, "nsqd"], host.address, usual_ports(gateway), own)
             disk = Disk(node.data)
             disk.mount()
             stack.callback(disk.image.unlink)

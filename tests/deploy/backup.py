@@ -6,7 +6,8 @@ from pathlib import Path
 
 import chart
 import pods
-from chart import THREE, consuming, ledger, publishing
+from chart import CHANNELS, THREE, consuming, ledger, publishing
+from deliveries import expect_progress, report
 from steps import LOGS, attempt, expect, play, shell
 
 SECTION = Path("docs/kubernetes.md").read_text().partition("## Backup and restore")[2].partition("\n## ")[0]
@@ -16,7 +17,7 @@ FOLDER = tempfile.mkdtemp(dir="/run")
 
 def back_up_a_backlog() -> None:
     with publishing():
-        ledger.expect_progress()
+        expect_progress(ledger)
     typed = attempt(f"cd {FOLDER}; {BACK_UP}")
     expect(typed.returncode == 0, typed.stderr)
     here, in_pods = (re.findall(r"^[0-9a-f]{64}", text, re.MULTILINE) for text in (typed.stdout, typed.stderr))
@@ -32,7 +33,7 @@ def restore_and_deliver_the_backlog() -> None:
     shell(f"cd {FOLDER}; {RESTORE}")
     with consuming():
         pods.wait_until_well(THREE)
-        ledger.report()
+        report(ledger, CHANNELS)
 
 
 if __name__ == "__main__":

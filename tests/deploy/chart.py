@@ -1,15 +1,15 @@
 """The life of a Helm release, from its installation to its removal, with one ledger for all of it."""
 
 import signal
-import time
 from contextlib import AbstractContextManager, suppress
 
 import clients
 import pods
 from clients import DIRECT, GATEWAY
-from ledger import Ledger
+from deliveries import expect_all_delivered, expect_no_delay, expect_progress, report
+from harness.ledger import Ledger
+from harness.wire import Refused, get_json, request
 from steps import LOGS, attempt, expect, play, shell, wait_for
-from wire import Refused, get_json, request
 
 CHART = "deploy/helm/grapevine"
 THREE = [f"nsq-nsqd-{number}" for number in range(3)]
@@ -21,7 +21,8 @@ BACKLOG_TOPICS = [f"backlog-{number}" for number in range(10)]
 BACKLOG_MESSAGES = 200
 LARGE_BYTES = 100_000
 
-ledger = Ledger([GATEWAY, DIRECT])
+CHANNELS = [GATEWAY, DIRECT]
+ledger = Ledger()
 
 
 def publishing() -> AbstractContextManager[None]:
@@ -43,15 +44,15 @@ def expect_endpoints(service: str, wanted: set[str], seconds: float = 60) -> Non
 
 def expect_rolling_update(settings: str, punctual_channels: list[str]) -> None:
     with consuming(), publishing():
-        ledger.expect_progress()
-        ledger.expect_all_delivered()
+        expect_progress(ledger)
+        expect_all_delivered(ledger, CHANNELS)
         addresses = {pods.address_of(pod) for pod in THREE}
-        began = time.time()
+        began = ledger.now()
         upgrade(settings)
         shell("kubectl rollout status statefulset/nsq-nsqd")
         expect(addresses.isdisjoint(pods.address_of(pod) for pod in THREE), "not all pods have been replaced")
-        ledger.expect_progress()
-        ledger.expect_no_delay(began, punctual_channels)
+        expect_progress(ledger)
+        expect_no_delay(ledger, CHANNELS, began, punctual=punctual_channels)
         pods.wait_until_well(THREE)
 
 
@@ -60,10 +61,10 @@ def install() -> None:
     # Without waiting: this is the manual's next command.
     pods.expect_one_cluster(THREE)
     expect(pods.status(THREE[0]).startswith("3 nodes, all well"), "the cluster is not complete")
-    clients.create_channels((pods.address_of(THREE[0]), 4151), ledger.channels)
+    clients.create_channels((pods.address_of(THREE[0]), 4151), CHANNELS)
     with consuming(), publishing():
-        ledger.expect_progress()
-        ledger.expect_all_delivered()
+        expect_progress(ledger)
+        expect_all_delivered(ledger, CHANNELS)
     admin = ("nsq-nsqadmin", 4171)
     wait_for("the web admin shows the topic", lambda: clients.TOPIC in get_json(admin, "/api/topics")["topics"])
 
@@ -75,7 +76,7 @@ def scale_to_five_and_back_with_a_backlog_and_no_consumers() -> None:
         pods.expect_one_cluster(FIVE)
         for address in map(pods.address_of, FIVE[3:]):
             for topic in BACKLOG_TOPICS:
-                clients.create_channels((address, 4151), ledger.channels, topic)
+                clients.create_channels((address, 4151), CHANNELS, topic)
                 clients.publish_many((address, 4150), ledger, BACKLOG_MESSAGES, LARGE_BYTES, topic)
         upgrade("nsqd.replicaCount=3")
         shell("kubectl wait --for=delete --timeout=120s pod/nsq-nsqd-3 pod/nsq-nsqd-4")
@@ -83,10 +84,10 @@ def scale_to_five_and_back_with_a_backlog_and_no_consumers() -> None:
     of_backlog = [
         clients.gateway_consumer(("nsq-gateway", 4155), ledger, topic, channel)
         for topic in BACKLOG_TOPICS
-        for channel in ledger.channels
+        for channel in CHANNELS
     ]
     with consuming(), clients.running(*of_backlog):
-        ledger.expect_all_delivered()
+        expect_all_delivered(ledger, CHANNELS)
         pods.wait_until_well(THREE)
 
 
@@ -106,7 +107,7 @@ def roll_to_a_copy_of_the_key() -> None:
 def lose_a_pod_with_its_volume() -> None:
     lost = THREE[1]
     with publishing():
-        clients.publish_many((pods.address_of(lost), 4150), ledger, count=500, body_bytes=1_000)
+        clients.publish_many((pods.address_of(lost), 4150), ledger, count=500, padding=1_000)
         # Like a dead machine's pod, a frozen one stays in the API and answers nothing.
         pods.signal_node(lost, signal.SIGSTOP)
         for service in "nsq-nsqlookupd", "nsq-gateway", "nsq-nsqd":
@@ -114,7 +115,7 @@ def lose_a_pod_with_its_volume() -> None:
         shell(f"kubectl delete pvc data-{lost} --wait=false; kubectl delete pod {lost} --wait=false")
         pods.signal_node(lost, signal.SIGKILL)
         with consuming():
-            ledger.expect_all_delivered()
+            expect_all_delivered(ledger, CHANNELS)
             # The new pod must take the place of the lost member.
             pods.wait_until_well(THREE)
 
@@ -122,11 +123,11 @@ def lose_a_pod_with_its_volume() -> None:
 def drain_a_pod_by_hand() -> None:
     drained = THREE[2]
     address = pods.address_of(drained)
-    clients.publish_many((address, 4150), ledger, count=500, body_bytes=1_000)
+    clients.publish_many((address, 4150), ledger, count=500, padding=1_000)
     shell(f"kubectl exec nsq-nsqd-0 -- /grapevine drain -wait {address}")
     expect_endpoints("nsq-nsqd", set(THREE) - {drained})
     with consuming():
-        ledger.expect_all_delivered()
+        expect_all_delivered(ledger, CHANNELS)
     shell(f"kubectl exec nsq-nsqd-0 -- /grapevine drain -undo {address}")
     expect_endpoints("nsq-nsqd", set(THREE))
 
@@ -137,7 +138,7 @@ def fill_disk(pod: str) -> None:
 
     def is_full() -> bool:
         with suppress(Refused):
-            clients.publish_many((address, 4150), ledger, count=1_000, body_bytes=LARGE_BYTES)
+            clients.publish_many((address, 4150), ledger, count=1_000, padding=LARGE_BYTES)
         try:
             request((address, 4151), "GET", "/health/ready")
         except Refused:
@@ -154,9 +155,9 @@ def fill_all_disks() -> None:
         fill_disk(pod)
     expect_endpoints("nsq-gateway", set(THREE))
     with consuming():
-        ledger.expect_all_delivered()
+        expect_all_delivered(ledger, CHANNELS)
         with publishing():
-            ledger.expect_progress()
+            expect_progress(ledger)
 
 
 def grow_the_volumes() -> None:
@@ -177,22 +178,22 @@ def roll_out_a_bad_flag_and_roll_back() -> None:
         last_words = "kubectl get pod nsq-nsqd-2 -o jsonpath={..terminated.message}"
         wait_for("the pod's status names the flag", lambda: "max-msg-sise" in shell(last_words))
         expect_endpoints("nsq-nsqlookupd", set(THREE[:2]))
-        ledger.expect_progress()
-        ledger.expect_all_delivered()
+        expect_progress(ledger)
+        expect_all_delivered(ledger, CHANNELS)
         shell("helm rollback nsq --wait")
         pods.wait_until_well(THREE)
 
 
 def uninstall_with_a_backlog_and_install_again() -> None:
     with publishing():
-        ledger.expect_progress()
+        expect_progress(ledger)
     shell("helm uninstall nsq --wait; kubectl wait --for=delete --timeout=120s pod --all")
     left = shell("kubectl get statefulsets,deployments,pdb,services -l app.kubernetes.io/instance=nsq -o name")
     expect(not left, f"these are left: {left}")
     shell(f"helm install nsq {CHART} --wait --set nsqd.broadcastAddress=podName")
     pods.expect_one_cluster(THREE)
     with consuming():
-        ledger.expect_all_delivered()
+        expect_all_delivered(ledger, CHANNELS)
 
 
 def roll_with_names_in_dns() -> None:
@@ -202,7 +203,7 @@ def roll_with_names_in_dns() -> None:
 
 def close_the_ledger() -> None:
     with consuming():
-        ledger.report()
+        report(ledger, CHANNELS)
 
 
 if __name__ == "__main__":

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPException
 
-from ledger import Ledger
-from wire import MESSAGE, Address, Connection, request
+from harness.ledger import Ledger
+from harness.wire import MESSAGE, Address, Connection, request
 
 TOPIC = "orders"
 # The channels, named by the way of their consumer.
@@ -51,16 +51,15 @@ def create_channels(http: Address, channels: list[str], topic: str = TOPIC) -> N
         request(http, "POST", f"/channel/create?topic={topic}&channel={channel}")
 
 
-def publish(connection: Connection, ledger: Ledger, body_bytes: int, topic: str = TOPIC) -> None:
-    message = ledger.new_message(body_bytes)
-    connection.command(f"PUB {topic}", message.body())
-    message.is_acknowledged = True
+def publish(connection: Connection, ledger: Ledger, padding: int, topic: str = TOPIC) -> None:
+    with ledger.sending([ledger.new_message(topic, padding)], connection.address[0]) as (body,):
+        connection.command(f"PUB {topic}", body)
 
 
-def publish_many(address: Address, ledger: Ledger, count: int, body_bytes: int, topic: str = TOPIC) -> None:
+def publish_many(address: Address, ledger: Ledger, count: int, padding: int, topic: str = TOPIC) -> None:
     with closing(Connection(address)) as connection:
         for _ in range(count):
-            publish(connection, ledger, body_bytes, topic)
+            publish(connection, ledger, padding, topic)
 
 
 def publishers(address: Address, ledger: Ledger) -> list[Client]:
@@ -68,7 +67,7 @@ def publishers(address: Address, ledger: Ledger) -> list[Client]:
         while not stop.wait(PAUSE):
             with suppress(OSError), closing(Connection(address)) as connection:
                 for _ in range(MESSAGES_PER_CONNECTION):
-                    publish(connection, ledger, body_bytes=100)
+                    publish(connection, ledger, padding=100)
                     time.sleep(PUBLISH_INTERVAL)
 
     return [run] * PUBLISHERS
@@ -86,9 +85,12 @@ def consume(address: Address, topic: str, channel: str, ledger: Ledger, stop: th
                 # A pod that is gone sends no reset. Data that it does not acknowledge ends the connection.
                 connection.send("NOP")
             elif frame[0] == MESSAGE:
-                # A timestamp and the attempts come before the id.
-                ledger.receive(channel, frame[1][26:])
-                connection.send(f"FIN {frame[1][10:26].decode()}")
+                # The frame begins with a timestamp.
+                attempts, name, body = int.from_bytes(frame[1][8:10]), frame[1][10:26].decode(), frame[1][26:]
+                message = ledger.receive((topic, channel), body, attempts, address[0])
+                if message is not None:
+                    ledger.finish((topic, channel), message)
+                connection.send(f"FIN {name}")
 
 
 def gateway_consumer(address: Address, ledger: Ledger, topic: str = TOPIC, channel: str = GATEWAY) -> Client:

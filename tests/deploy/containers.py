@@ -5,9 +5,10 @@ from pathlib import Path
 
 import clients
 from clients import GATEWAY
-from ledger import Ledger
+from deliveries import expect_progress, report
+from harness.ledger import Ledger
+from harness.wire import get_json, request
 from steps import LOGS, expect, play, shell, wait_for
-from wire import get_json, request
 
 RELEASED, BUILT = "grapevine:released", "grapevine:built"
 COMPOSE = "docker-compose -f deploy/compose.yaml"
@@ -18,7 +19,8 @@ BALANCER_TCP, BALANCER_HTTP = ("127.0.0.1", 4155), ("127.0.0.1", 4156)
 ENGINES = {"docker": "--network=host", "podman": "--network=host --cgroups=disabled"}
 USERS = ["", "--cap-drop=ALL --read-only", "--user=65532 --cap-drop=ALL --read-only", "--user=12345:12345"]
 
-ledger = Ledger([GATEWAY])
+CHANNELS = [GATEWAY]
+ledger = Ledger()
 
 
 def load_the_image_of_a_release() -> None:
@@ -93,16 +95,16 @@ def start_three_nodes_behind_haproxy() -> None:
         shell(f"docker tag {BUILT} grapevine-{node}")
     shell(f"{COMPOSE} up -d --no-build")
     wait_until_well()
-    clients.create_channels(("127.0.0.1", 4151), ledger.channels)
+    clients.create_channels(("127.0.0.1", 4151), CHANNELS)
 
 
 def restart_each_node_under_load() -> None:
     with clients.running(*clients.publishers(BALANCER_TCP, ledger), clients.gateway_consumer(BALANCER_TCP, ledger)):
         for node in NODES:
-            ledger.expect_progress()
+            expect_progress(ledger)
             shell(f"{COMPOSE} restart {node}")
             wait_until_well()
-        ledger.report()
+        report(ledger, CHANNELS)
 
 
 def freeze_a_node() -> None:
@@ -116,10 +118,10 @@ def freeze_a_node() -> None:
     # A request that goes to the frozen node takes 8 s to fail, so only the second round can pass.
     wait_for("HAProxy leaves the node out", are_all_answered, seconds=10)
     with clients.running(*clients.publishers(BALANCER_TCP, ledger), clients.gateway_consumer(BALANCER_TCP, ledger)):
-        ledger.expect_progress()
+        expect_progress(ledger)
         shell("docker kill --signal=CONT grapevine-node3-1")
         wait_until_well()
-        ledger.report()
+        report(ledger, CHANNELS)
 
 
 if __name__ == "__main__":

@@ -1,17 +1,18 @@
 """deploy/kubernetes.yaml, whose nodes have no replicas: a rolling update must move each message before its pod ends."""
 
-import time
 from contextlib import AbstractContextManager
 
 import clients
 import pods
 from clients import DIRECT, GATEWAY
-from ledger import Ledger
+from deliveries import expect_all_delivered, expect_no_delay, expect_progress, report
+from harness.ledger import Ledger
 from steps import LOGS, play, shell
 
 NODES = [f"grapevine-{number}" for number in range(3)]
 
-ledger = Ledger([GATEWAY, DIRECT])
+CHANNELS = [GATEWAY, DIRECT]
+ledger = Ledger()
 
 
 def under_load() -> AbstractContextManager[None]:
@@ -29,19 +30,19 @@ def apply() -> None:
     shell(f"sed 's|image: grapevine$|image: {image}|' deploy/kubernetes.yaml | kubectl apply -f -")
     shell("kubectl rollout status statefulset/grapevine")
     pods.wait_until_well(NODES)
-    clients.create_channels((pods.address_of(NODES[0]), 4151), ledger.channels)
+    clients.create_channels((pods.address_of(NODES[0]), 4151), CHANNELS)
 
 
 def roll_under_load() -> None:
     with under_load():
-        ledger.expect_progress()
-        ledger.expect_all_delivered()
-        began = time.time()
+        expect_progress(ledger)
+        expect_all_delivered(ledger, CHANNELS)
+        began = ledger.now()
         shell("kubectl rollout restart statefulset/grapevine; kubectl rollout status statefulset/grapevine")
-        ledger.expect_progress()
-        ledger.expect_no_delay(began, ledger.channels)
+        expect_progress(ledger)
+        expect_no_delay(ledger, CHANNELS, began, punctual=CHANNELS)
         pods.wait_until_well(NODES)
-        ledger.report()
+        report(ledger, CHANNELS)
 
 
 if __name__ == "__main__":

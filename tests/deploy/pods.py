@@ -6,8 +6,8 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
+from harness.wire import get_json
 from steps import expect, shell, wait_for
-from wire import get_json
 
 DIAGNOSIS = "kubectl get pods,pvc,endpointslices -o wide; kubectl get events | tail -n 20"
 

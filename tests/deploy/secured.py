@@ -6,7 +6,6 @@ import re
 import socket
 import ssl
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
@@ -14,11 +13,13 @@ from typing import Any
 
 import clients
 import pods
-import wire
 from clients import DIRECT, GATEWAY
-from ledger import Ledger
-from steps import LOGS, Failure, expect, play, shell, wait_for
-from wire import Access, Connection, get_json, request
+from deliveries import expect_all_delivered, expect_no_delay, expect_progress, report
+from harness import wire
+from harness.failures import Failure
+from harness.ledger import Ledger
+from harness.wire import Access, Connection, get_json, request
+from steps import LOGS, expect, play, shell, wait_for
 
 CHART = "deploy/helm/grapevine"
 PODS = [f"nsq-nsqd-{number}" for number in range(3)]
@@ -61,7 +62,8 @@ spec:
       schema: { openAPIV3Schema: { type: object, x-kubernetes-preserve-unknown-fields: true } }
 """
 
-ledger = Ledger([GATEWAY, DIRECT])
+CHANNELS = [GATEWAY, DIRECT]
+ledger = Ledger()
 
 
 def tls(has_certificate: bool = True) -> ssl.SSLContext:
@@ -96,7 +98,7 @@ def expect_refusal(words: str, action: Callable[[], object]) -> None:
 
 def publish_once(access: Access) -> None:
     with closing(Connection(("nsq-nsqd", 4150), access)) as connection:
-        clients.publish(connection, ledger, body_bytes=100)
+        clients.publish(connection, ledger, padding=100)
 
 
 def make_the_secrets_as_in_the_manual() -> None:
@@ -118,18 +120,17 @@ def install() -> None:
     secrets = "tls.existingSecret=nsq-tls,auth.existingSecret=nsq-auth"
     shell(f"helm install nsq {CHART} --wait --set {secrets},metrics.serviceMonitor.enabled=true")
     wait_until_well()
-    for channel in ledger.channels:
+    for channel in CHANNELS:
         shell(f"kubectl exec {PODS[0]} -- /grapevine create {clients.TOPIC}/{channel}")
     with under_load():
-        ledger.expect_progress()
-        ledger.expect_all_delivered()
+        expect_progress(ledger)
+        expect_all_delivered(ledger, CHANNELS)
 
 
 def publish_over_https() -> None:
     for service in ("nsq-nsqd", 4152), ("nsq-gateway", 4156):
-        message = ledger.new_message(body_bytes=100)
-        request(service, "POST", f"/pub?topic={clients.TOPIC}", message.body())
-        message.is_acknowledged = True
+        with ledger.sending([ledger.new_message(clients.TOPIC, padding=100)], service[0]) as (body,):
+            request(service, "POST", f"/pub?topic={clients.TOPIC}", body)
 
 
 def refuse_clients_without_tls_or_a_secret() -> None:
@@ -190,13 +191,13 @@ def use_the_web_admin() -> None:
 def roll_to_mutual_tls() -> None:
     """Direct consumers depend on DNS, so only the gateway's are punctual."""
     with under_load():
-        ledger.expect_progress()
-        ledger.expect_all_delivered()
-        began = time.time()
+        expect_progress(ledger)
+        expect_all_delivered(ledger, CHANNELS)
+        began = ledger.now()
         shell(f"helm upgrade nsq {CHART} --reuse-values --wait --set tls.clientAuthPolicy=require-verify")
         shell("kubectl rollout status statefulset/nsq-nsqd")
-        ledger.expect_progress()
-        ledger.expect_no_delay(began, [GATEWAY])
+        expect_progress(ledger)
+        expect_no_delay(ledger, CHANNELS, began, punctual=[GATEWAY])
         wait_until_well()
 
 
@@ -209,7 +210,7 @@ def refuse_clients_without_a_certificate() -> None:
 
 
 def drain_a_pod_by_hand() -> None:
-    clients.publish_many((NAMES[2], 4150), ledger, count=100, body_bytes=1_000)
+    clients.publish_many((NAMES[2], 4150), ledger, count=100, padding=1_000)
     shell(f"kubectl exec {PODS[0]} -- /grapevine drain -wait {PODS[2]}")
     wait_for("publishers get the other pods", lambda: pods.endpoints("nsq-nsqd") == set(PODS[:2]))
     shell(f"kubectl exec {PODS[0]} -- /grapevine drain -undo {PODS[2]}")
@@ -240,14 +241,14 @@ def serve_through_haproxy() -> None:
     with haproxy({**ca, "CHECK_CLIENT_PEM": FILES / "client.pem"}) as log:
         with clients.running(*clients.publishers(balancer, ledger), clients.gateway_consumer(balancer, ledger)):
             # That takes several rounds of checks.
-            ledger.expect_progress(count=300)
+            expect_progress(ledger, count=300)
         expect(clients.TOPIC in get_json(("127.0.0.1", 4156), "/topics")["topics"], "the topic is not listed")
         expect("is DOWN" not in log.read_text(), log.read_text())
 
 
 def close_the_ledger() -> None:
     with under_load():
-        ledger.report()
+        report(ledger, CHANNELS)
 
 
 if __name__ == "__main__":

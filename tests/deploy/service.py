@@ -4,14 +4,16 @@ from pathlib import Path
 
 import clients
 from clients import DIRECT
-from ledger import Ledger
+from deliveries import expect_progress, report
+from harness.ledger import Ledger
+from harness.wire import request
 from steps import LOGS, attempt, expect, play, shell, wait_for
-from wire import request
 
 CONFIG = Path("/etc/grapevine/grapevine.toml")
 TCP, HTTP = ("127.0.0.1", 4150), ("127.0.0.1", 4151)
 
-ledger = Ledger([DIRECT])
+CHANNELS = [DIRECT]
+ledger = Ledger()
 
 
 def unit(name: str) -> str:
@@ -34,7 +36,7 @@ def install_and_start() -> None:
     shell("systemctl enable --now grapevine")
     expect_ready()
     wait_for_journal("info", "INFO: TCP: listening")
-    clients.create_channels(HTTP, ledger.channels)
+    clients.create_channels(HTTP, CHANNELS)
 
 
 def restart_crash_and_upgrade_under_load() -> None:
@@ -42,7 +44,7 @@ def restart_crash_and_upgrade_under_load() -> None:
         for command in "systemctl restart grapevine", "systemctl kill -s KILL grapevine", "dpkg -i $RIG/grapevine.deb":
             process = unit("MainPID")
             shell(command)
-            ledger.expect_progress()
+            expect_progress(ledger)
             expect(unit("MainPID") != process, f"`{command}` has not restarted the node")
 
 
@@ -75,7 +77,7 @@ def come_back_after_a_drain_that_exits() -> None:
     process = unit("MainPID")
     with clients.running(clients.direct_consumer(HTTP, ledger)):
         shell("grapevine drain -yes -wait -exit-when-empty n1:4151")
-        ledger.report()
+        report(ledger, CHANNELS)
     wait_for("the node is back", lambda: unit("MainPID") not in (process, "0") and unit("ActiveState") == "active")
     expect_ready()
 

@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from harness.failures import Failure
+
 # Both are set by `rig`.
 RIG = Path(os.environ["RIG"])
 LOGS = Path(os.environ["LOGS"])
@@ -14,10 +16,6 @@ LOGS = Path(os.environ["LOGS"])
 COMMAND_SECONDS_MAX = 300
 # Engines are slow on a busy machine. Promises of speed have limits of their own.
 WAIT_SECONDS_MAX = 120.0
-
-
-class Failure(Exception):
-    """A promise is broken, or a command has failed."""
 
 
 def attempt(command: str, stdin: str = "") -> subprocess.CompletedProcess[str]:

@@ -4,7 +4,8 @@ import socket
 import struct
 import threading
 
-from nodes import PATIENCE, Failure
+from harness.failures import Failure
+from harness.waiting import PATIENCE
 
 # From Linux's headers. With ETH_P_IP, each packet of loopback is seen once.
 ETH_P_IP, SO_RCVBUFFORCE, SOL_PACKET, PACKET_STATISTICS = 0x0800, 33, 263, 6

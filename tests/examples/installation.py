@@ -1,15 +1,14 @@
 """The cluster of docs/install.md, with a loopback address for each machine."""
 
-import json
 import os
 import re
 import ssl
 import subprocess
 from pathlib import Path
-from typing import Any
 
-from nodes import Node, wait_for
-from wire import Access, request
+from harness.node import Node
+from harness.waiting import wait_for
+from harness.wire import Access
 
 ROOT = Path(__file__).resolve().parents[2]
 HOSTS = {"n1": "127.0.0.11", "n2": "127.0.0.12", "n3": "127.0.0.13"}
@@ -26,29 +25,16 @@ PORTS = {
 UNLISTED_HOST = "unlisted"
 
 
-class SecuredNode(Node):
-    def __init__(self, name: str, program: Path, folder: Path) -> None:
-        addresses = [f"-{kind}-address={HOSTS[name]}:{port}" for kind, port in PORTS.items()]
-        command = [str(program), "nsqd", f"-config={folder}/grapevine.toml", f"-broadcast-address={name}", *addresses]
-        # The default id comes from the host name, which these nodes share.
-        super().__init__(name, HOSTS[name], folder, [*command, f"-node-id={name[1:]}"])
-        tls = ssl.create_default_context(cafile=folder / "ca.pem")
-        # As Python does since 3.13.
-        tls.verify_flags |= ssl.VERIFY_X509_STRICT
-        self.access = Access(tls, (folder / "operator.secret").read_text().strip())
-
-    def ask(self, method: str, path: str, body: bytes | None = None) -> bytes:
-        self.check_running()
-        return request((self.name, PORTS["https"]), method, path, body, self.access)
-
-    def get(self, path: str) -> Any:
-        return json.loads(self.ask("GET", path))
-
-    def tell(self, method: str, path: str, body: bytes | None = None) -> None:
-        def obstacle() -> None:
-            self.ask(method, path, body)
-
-        wait_for(f"{self.name} accepts {method} {path}", obstacle)
+def secured_node(name: str, program: Path, folder: Path) -> Node:
+    tls = ssl.create_default_context(cafile=folder / "ca.pem")
+    # As Python does since 3.13.
+    tls.verify_flags |= ssl.VERIFY_X509_STRICT
+    access = Access(tls, (folder / "operator.secret").read_text().strip(), server_name=name)
+    # The default id comes from the host name, which these nodes share.
+    flags = [f"-config={folder}/grapevine.toml", f"-node-id={name[1:]}"]
+    node = Node(name, folder, [program, "nsqd"], HOSTS[name], PORTS, flags, access)
+    node.set_flag("-broadcast-address", name)
+    return node
 
 
 def name_hosts(folder: Path) -> None:
@@ -72,15 +58,15 @@ def create_files(program: Path, folder: Path) -> None:
     (folder / "grapevine.toml").write_text(config.replace("/etc/grapevine", str(folder)))
 
 
-def start_cluster(program: Path, folder: Path) -> list[SecuredNode]:
+def start_cluster(program: Path, folder: Path) -> list[Node]:
     name_hosts(folder)
     create_files(program, folder)
-    nodes = [SecuredNode(name, program, folder) for name in HOSTS]
+    nodes = [secured_node(name, program, folder) for name in HOSTS]
     for node in nodes:
         node.start()
 
     def obstacle() -> str | None:
-        return next((node.name for node in nodes if len(node.get("/nodes")["producers"]) < len(nodes)), None)
+        return next((node.name for node in nodes if len(node.producers()) < len(nodes)), None)
 
     wait_for("each node knows the others", obstacle)
     return nodes

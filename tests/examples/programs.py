@@ -9,8 +9,8 @@ from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from harness.failures import Exited
 from installation import HOSTS, ROOT
-from nodes import Exited
 
 NAMES = ["go", "python", "node", "http", "rust"]
 

@@ -13,12 +13,14 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-import options
 from capture import Capture
-from installation import HOSTS, ROOT, UNLISTED_HOST, SecuredNode, start_cluster
-from nodes import Failure, wait_for
+from harness.failures import Failure
+from harness.node import Node
+from harness.scripts import exit_on_sigterm, new_folder
+from harness.waiting import wait_for
+from harness.wire import Refused
+from installation import HOSTS, ROOT, UNLISTED_HOST, start_cluster
 from programs import NAMES, REFUSAL, Example
-from wire import Refused
 
 POLICY = (ROOT / "examples/policy.toml").read_text()
 MAX_ATTEMPTS = tomllib.loads(POLICY)["policy"][1]["max_attempts"]
@@ -39,7 +41,7 @@ def numbered(stem: str) -> list[str]:
     return [f"{stem}-{number}" for number in range(20)]
 
 
-def set_policy(nodes: Sequence[SecuredNode], names: Sequence[str]) -> None:
+def set_policy(nodes: Sequence[Node], names: Sequence[str]) -> None:
     quick = re.sub(r"backoff = .*", 'backoff = ["100ms"]', POLICY)
     text = "".join(quick.replace('"emails"', f'"emails-{name}"') for name in names)
     nodes[0].tell("PUT", "/config/policy", text.encode())
@@ -53,7 +55,7 @@ def set_policy(nodes: Sequence[SecuredNode], names: Sequence[str]) -> None:
 
 
 class Scenario:
-    def __init__(self, nodes: list[SecuredNode], examples: Sequence[Example]) -> None:
+    def __init__(self, nodes: list[Node], examples: Sequence[Example]) -> None:
         # Those that run.
         self.nodes = nodes
         self.examples = examples
@@ -214,8 +216,8 @@ def main() -> int:
         parser.add_argument(name, type=lambda text: Path(text).resolve())
     parser.add_argument("names", nargs="*", default=NAMES, help=f"some of: {', '.join(NAMES)}")
     arguments = parser.parse_args()
-    options.exit_on_sigterm()
-    folder = options.new_folder(None, "examples")
+    exit_on_sigterm()
+    folder = new_folder(None, "examples")
     try:
         run(arguments, folder)
     except Failure as failure:

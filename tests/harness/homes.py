@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from nodes import Node, wait_for
+from harness.node import Node
+from harness.waiting import wait_for
 
 TOPIC = "orders"
 
@@ -32,7 +33,7 @@ def wait_until_well(nodes: Sequence[Node]) -> None:
     def obstacle() -> str | None:
         for node in nodes:
             node.check_running()
-            if len(node.get("/nodes")["producers"]) != len(nodes):
+            if len(node.producers()) != len(nodes):
                 return f"{node.name} does not list all nodes"
             if homes := node.get("/health/report")["homes"]:
                 return f"{node.name} reports {homes}"

@@ -39,9 +39,16 @@ class Access:
 usual = Access()
 
 
-def request(address: Address, method: str, path: str, body: bytes | None = None, access: Access = usual) -> bytes:
+def request(
+    address: Address,
+    method: str,
+    path: str,
+    body: bytes | None = None,
+    access: Access = usual,
+    timeout: float = TIMEOUT,
+) -> bytes:
     headers = {"Authorization": f"Bearer {access.secret}"} if access.secret else {}
-    with closing(http.client.HTTPConnection(*address, timeout=TIMEOUT)) as connection:
+    with closing(http.client.HTTPConnection(*address, timeout=timeout)) as connection:
         connection.connect()
         connection.sock = access.encrypt(connection.sock, address)
         try:
@@ -55,8 +62,8 @@ def request(address: Address, method: str, path: str, body: bytes | None = None,
     return text
 
 
-def get_json(address: Address, path: str, access: Access = usual) -> Any:
-    return json.loads(request(address, "GET", path, access=access))
+def get_json(address: Address, path: str, access: Access = usual, timeout: float = TIMEOUT) -> Any:
+    return json.loads(request(address, "GET", path, access=access, timeout=timeout))
 
 
 def sized(data: bytes) -> bytes:
@@ -66,15 +73,17 @@ def sized(data: bytes) -> bytes:
 class Connection:
     """A client's TCP connection. It answers heartbeats by itself."""
 
-    def __init__(self, address: Address, access: Access = usual) -> None:
-        self.socket = socket.create_connection(address, timeout=TIMEOUT)
+    def __init__(self, address: Address, access: Access = usual, timeout: float = TIMEOUT) -> None:
+        self.address = address
+        self.timeout = timeout
+        self.socket = socket.create_connection(address, timeout=timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.buffer = b""
         self.socket.sendall(b"  V2")
         if access.tls:
             self.answer_to("IDENTIFY", b'{"feature_negotiation": true, "tls_v1": true}')
             self.socket = access.encrypt(self.socket, address)
-            if self.frame(TIMEOUT) != (RESPONSE, b"OK"):
+            if self.frame(self.timeout) != (RESPONSE, b"OK"):
                 raise ConnectionError("no OK after the TLS handshake")
         if access.secret:
             self.answer_to("AUTH", access.secret.encode())
@@ -95,17 +104,23 @@ class Connection:
                 if (kind, content) != (RESPONSE, b"_heartbeat_"):
                     return kind, content
                 self.send("NOP")
-            elif not select.select([self.socket], [], [], seconds)[0]:
+            elif not self._is_readable(seconds):
                 return None
             elif more := self.socket.recv(65536):
                 self.buffer += more
             else:
                 raise ConnectionError("the node closed the connection")
 
+    def _is_readable(self, seconds: float) -> bool:
+        # `select` fails for file descriptors above 1,023, which a benchmark with many connections may reach.
+        poller = select.poll()
+        poller.register(self.socket, select.POLLIN)
+        return bool(poller.poll(seconds * 1000))
+
     def answer_to(self, line: str, body: bytes | None = None) -> bytes:
         """Sends a command and waits for its response."""
         self.send(line, body)
-        answer = self.frame(TIMEOUT)
+        answer = self.frame(self.timeout)
         if answer is None:
             raise TimeoutError(f"no answer to {line}")
         if answer[0] != RESPONSE:

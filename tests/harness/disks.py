@@ -6,7 +6,7 @@ import struct
 import subprocess
 from pathlib import Path
 
-# EXT4_IOC_SHUTDOWN, with which xfstests simulates a power failure.
+# EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN, with which xfstests simulates a power failure, are the same request.
 SHUTDOWN = 0x8004587D
 NO_LOG_FLUSH = 2
 
@@ -14,12 +14,12 @@ SIZE = 400 << 20
 
 
 class Disk:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, file_system: str = "ext4") -> None:
         self.folder = folder
         self.image = folder.with_suffix(".img")
         with self.image.open("wb") as image:
             image.truncate(SIZE)
-        subprocess.run(["mkfs.ext4", "-q", self.image], check=True)
+        subprocess.run([f"mkfs.{file_system}", "-q", self.image], check=True)
         self.is_mounted = False
 
     def mount(self) -> None:

@@ -1,15 +1,21 @@
-"""What clients sent and got, and what was done to the nodes. All times are of one monotonic clock.
+"""What clients sent and got. All times are seconds since the ledger was created, on one monotonic clock.
 
 Threads only append to lists and set single fields and entries, which needs no lock.
 """
 
+import itertools
 import json
 import math
 import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from plan import BILLING, GRAVES, Queue
+from harness.wire import Refused
+
+# A topic and one of its channels.
+Queue = tuple[str, str]
 
 
 @dataclass
@@ -33,7 +39,7 @@ class Message:
     key: str
     padding: int
     delay: float = 0
-    # Consumers of `orders/billing` never finish it.
+    # The consumers of a queue with dead letters never finish it.
     is_poison: bool = False
     sends: list[Send] = field(default_factory=list)
 
@@ -59,32 +65,17 @@ class Delivery:
     via: str
 
 
-@dataclass
-class Period:
-    """From just before a step until the cluster had settled again, or a pause."""
-
-    kind: str
-    node: str
-    began: float
-    ended: float = math.inf
-
-
 class Ledger:
-    def __init__(self) -> None:
+    def __init__(self, dead_letters: Mapping[Queue, Queue] | None = None) -> None:
+        """`dead_letters` names, for each queue that has some, the queue from which they are consumed."""
         self.began = time.monotonic()
+        self.dead_letters = dict(dead_letters or {})
+        self._numbers = itertools.count()
         self.messages: dict[str, Message] = {}
         self.deliveries: list[Delivery] = []
         # When a consumer was first about to finish it. The node cannot have known it sooner.
         self.finished: dict[tuple[Queue, str], float] = {}
         self.strangers: list[str] = []
-        self.steps: list[Period] = []
-        # The machines that were destroyed right after a procedure, within its step.
-        self.losses: list[Period] = []
-        self.pauses: list[Period] = []
-        # The sizes of the nodes' logs at the beginning of each step.
-        self.log_sizes: list[list[int]] = []
-        # When the chapters of `orders` that a node wrote went to several others.
-        self.scattered: list[Period] = []
         self.notes: list[tuple[float, str]] = []
 
     def now(self) -> float:
@@ -92,6 +83,33 @@ class Ledger:
 
     def note(self, text: str) -> None:
         self.notes.append((self.now(), text))
+
+    def new_message(self, topic: str, padding: int, node: str = "") -> Message:
+        """A message without a key, whose id is the next number."""
+        return self.add(Message(str(next(self._numbers)), topic, node, key="", padding=padding))
+
+    def add(self, message: Message) -> Message:
+        self.messages[message.id] = message
+        return message
+
+    @contextmanager
+    def sending(self, batch: Sequence[Message], node: str, disk: int = 0) -> Iterator[list[bytes]]:
+        """Records one try to publish the bodies that it yields. They are acknowledged unless the block raises."""
+        bodies = [message.body(len(message.sends)) for message in batch]
+        send = Send(self.now(), node, disk)
+        for message in batch:
+            message.sends.append(send)
+        try:
+            yield bodies
+            send.outcome = "ok"
+        except Refused:
+            send.outcome = "refused"
+            raise
+        finally:
+            send.ended = self.now()
+
+    def acknowledged(self) -> list[Message]:
+        return [message for message in list(self.messages.values()) if message.is_acknowledged()]
 
     def receive(self, queue: Queue, body: bytes, attempts: int, via: str) -> Message | None:
         """None if nobody published this."""
@@ -101,7 +119,8 @@ class Ledger:
             is_known = body == message.body(send) and send < len(message.sends)
         except (ValueError, KeyError, TypeError):
             is_known = False
-        if not is_known or message.topic != (BILLING if queue == GRAVES else queue)[0]:
+        source = next((source for source, dead in self.dead_letters.items() if dead == queue), queue)
+        if not is_known or message.topic != source[0]:
             self.strangers.append(f"{'/'.join(queue)} got {body[:200]!r} by {via} at {self.now():.3f}")
             return None
         self.deliveries.append(Delivery(self.now(), queue, message, send, attempts, via))
@@ -111,14 +130,13 @@ class Ledger:
         self.finished.setdefault((queue, message.id), self.now())
 
     def is_dead(self, queue: Queue, message: Message) -> bool:
-        return queue == BILLING and (GRAVES, message.id) in self.finished
+        return queue in self.dead_letters and (self.dead_letters[queue], message.id) in self.finished
 
-    def missing(self, queues: list[Queue]) -> list[tuple[Queue, Message]]:
+    def missing(self, queues: Sequence[Queue]) -> list[tuple[Queue, Message]]:
         """Acknowledged messages that a channel has neither finished nor made a dead letter."""
         return [
             (queue, message)
-            for message in list(self.messages.values())
-            if message.is_acknowledged()
+            for message in self.acknowledged()
             for queue in queues
             if queue[0] == message.topic
             and (queue, message.id) not in self.finished
@@ -128,7 +146,7 @@ class Ledger:
     def write(self, file: Path) -> None:
         """One line for each event, with the time of day too, as the logs of the nodes have it."""
         lines = list(self.notes)
-        for message in self.messages.values():
+        for message in list(self.messages.values()):
             for number, send in enumerate(message.sends):
                 what = f"{message.id} key={message.key} send={number} delay={message.delay}"
                 lines.append((send.began, f"publish {what} at {send.node}: {send.outcome} at {send.ended:.3f}"))
@@ -136,7 +154,6 @@ class Ledger:
             what = f"{it.message.id} key={it.message.key} send={it.send} attempts={it.attempts}"
             lines.append((it.at, f"deliver {'/'.join(it.queue)} {what} by {it.via}"))
         lines += [(at, f"finish {'/'.join(queue)} {name}") for (queue, name), at in self.finished.items()]
-        lines += [(it.began, f"the chapters of {it.node} go to several nodes") for it in self.scattered]
         start = time.time() - self.now()
         with file.open("w") as out:
             for at, text in sorted(lines):

@@ -1,1 +1,0 @@
-../chaos/wire.py
