@@ -190,10 +190,12 @@ fn commands_and_the_admin_name_a_node_that_is_down() {
     kill(&mut cluster, 1);
     let node = &cluster.nodes[0];
     let down = format!("{}: the node is down", cluster.nodes[1].http());
-    for command in ["peek t/c", "dead list t/c", "seek t/c newest"] {
+    for command in ["peek t/c", "dead list t/c"] {
         assert_says(node, command, 1, &down);
     }
-    assert_says(node, "empty -yes t/c", 0, &down);
+    for command in ["seek t/c newest", "empty -yes t/c"] {
+        assert_says(node, command, 0, &down);
+    }
     assert!(admin(node, "POST", r#"{"action":"pause"}"#).contains(&down));
     assert!(begins_paused(&cluster.nodes[2]));
     assert!(admin(node, "DELETE", "").contains(&down));

@@ -49,14 +49,10 @@ fn assert_delivers(node: &Nsqd, bodies: &[&str]) {
     assert_eq!(consumer.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
 }
 
-/// Begins a replay. A node refuses that while retained messages are on their way to it.
 fn seek_oldest(node: &Nsqd) -> Value {
-    let mut answer = Value::Null;
-    eventually("the retained messages are there", || {
-        answer = node.post("/channel/seek?topic=t&channel=c&to=oldest", b"").json();
-        answer["message"] != "RETAINED_MESSAGES_ARE_MOVING"
-    });
-    answer
+    let answer = node.post("/channel/seek?topic=t&channel=c&to=oldest", b"");
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    answer.json()
 }
 
 fn wait_for_replay(node: &Nsqd) {
@@ -96,7 +92,7 @@ fn a_replay_right_after_a_crash_has_the_messages_of_the_last_process() {
         node.set_seeds(vec![other.gossip()]);
         node.kill();
         node.launch();
-        assert_eq!(seek_oldest(node)["waiting"], 3, "{replicas}");
+        seek_oldest(node);
         node.post_ok("/channel/create?topic=t&channel=audit&from=1h", b"");
         for channel in ["c", "audit"] {
             assert_eq!(take(node, channel, 3), ALL, "{replicas} {channel}");
@@ -116,11 +112,72 @@ fn retained_messages_survive_their_node() {
     wait_for_replica(heir, 0);
     first.kill();
     wait_for_replay(heir);
-    eventually("the command does not advise a second replay", || {
-        tool(heir, "seek -dry-run t/c oldest").1.contains("unless the topic has replicas")
-    });
-    assert_eq!(seek_oldest(heir)["again"], 3);
+    assert_says(heir, "seek t/c oldest", 0, "3 again");
     assert_delivers(heir, &ALL);
+}
+
+#[test]
+fn a_replay_gets_the_messages_of_a_node_that_has_just_gone_silent() {
+    if is_reference() {
+        return;
+    }
+    let cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
+    let [silent, heir] = &cluster.nodes[..] else { panic!("two nodes") };
+    assert_delivers(silent, &ALL);
+    wait_for_replica(heir, 0);
+    cluster.wait_until_agreed();
+
+    silent.freeze();
+    heir.post_ok("/cluster/seek?topic=t&channel=c&to=oldest", b"");
+    heir.wait_for_stat("t", "c", "depth", 3);
+    assert_delivers(heir, &ALL);
+}
+
+#[test]
+fn a_node_that_was_down_applies_a_replay_once() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = retaining(2, &[]);
+    cluster.wait_until_agreed();
+    let [away, other] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    assert_delivers(away, &ALL);
+    away.set_seeds(vec![other.gossip()]);
+    assert!(away.terminate().success());
+
+    assert_says(other, "seek t/c oldest", 0, "");
+    away.launch();
+    assert_delivers(away, &ALL);
+
+    // Neither the old chapter nor one from after the request is replayed by a later start.
+    away.post_ok("/pub?topic=t", b"4");
+    assert_delivers(away, &["4"]);
+    away.restart();
+    away.post_ok("/pub?topic=t", b"5");
+    assert_delivers(away, &["5"]);
+}
+
+#[test]
+fn a_new_channel_from_the_oldest_message_gets_those_of_all_nodes_once() {
+    if is_reference() {
+        return;
+    }
+    let cluster = retaining(2, &[]);
+    let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
+    cluster.wait_until_agreed();
+    second.post_ok("/pub?topic=t", b"4");
+    assert_delivers(first, &ALL);
+    assert_delivers(second, &["4"]);
+
+    second.post_ok("/channel/create?topic=t&channel=audit&from=oldest", b"");
+    assert_eq!(take(first, "audit", 3), ALL);
+    assert_eq!(take(second, "audit", 1), ["4"]);
+
+    // A client that has not got the answer repeats its request at any node.
+    first.post_ok("/channel/create?topic=t&channel=audit&from=oldest", b"");
+    for node in [first, second] {
+        assert_eq!(node.channel_stats("t", "audit")["depth"], 0);
+    }
 }
 
 #[test]
@@ -296,7 +353,7 @@ fn tail(node: &Nsqd, then: impl FnOnce()) {
 /// Creates channel `c` for all that a node retains, once it has the topic.
 fn create_from_oldest(node: &Nsqd) {
     let create = || node.post("/channel/create?topic=t&channel=c&from=oldest", b"").status;
-    eventually("the retained messages are there", || create() == 200);
+    eventually("the node has the topic", || create() == 200);
 }
 
 #[test]
@@ -367,7 +424,7 @@ fn a_replay_can_begin_while_a_drain_waits_for_a_consumer() {
     leaving.post_ok("/drain", b"");
     wait_for_replica(staying, 3);
     assert_eq!(seek_oldest(staying)["waiting"], 0);
-    assert_eq!(seek_oldest(leaving)["waiting"], ALL.len());
+    assert_delivers(staying, &ALL);
 }
 
 #[test]

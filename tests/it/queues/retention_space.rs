@@ -87,7 +87,7 @@ fn a_new_channel_at_the_next_home_gets_the_file_that_moves_there_in_parts() {
         eventually("it has moved", || large.get("/health/report").json()["home_of"][0] == "t");
         let create = || large.post("/channel/create?topic=t&channel=new&from=oldest", b"").status;
         eventually("the channel is created", || create() == 200);
-        assert_eq!(large.channel_stats("t", "new")["depth"], bodies.len());
+        large.wait_for_stat("t", "new", "depth", bodies.len() as u64);
     });
 }
 

@@ -68,6 +68,9 @@ async fn a_channel_goes_where_it_is_told_and_a_new_one_may_begin_in_the_past() {
         ("/channel/seek?topic=t&channel=c&to=1a2b3c4d5e6f0001", 404, "MESSAGE_NOT_FOUND"),
         ("/channel/seek?topic=t&channel=c&to=soon", 400, "INVALID_ARG_TO"),
         ("/channel/seek?topic=t&channel=no&to=oldest", 404, "CHANNEL_NOT_FOUND"),
+        ("/cluster/seek?topic=t&channel=c&to=2200-01-01T00:00:00Z", 400, "TIME_IS_IN_THE_FUTURE"),
+        ("/cluster/seek?topic=t&channel=c&to=1a2b3c4d5e6f0001", 404, "MESSAGE_NOT_FOUND"),
+        ("/cluster/seek?topic=t&channel=no&to=oldest", 404, "CHANNEL_NOT_FOUND"),
         ("/channel/create?topic=t&channel=d&from=soon", 400, "INVALID_ARG_FROM"),
         ("/channel/create?topic=t&channel=d%23ephemeral&from=oldest", 400, "EPHEMERAL_HAS_NO_PAST"),
     ] {

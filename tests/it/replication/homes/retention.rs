@@ -157,7 +157,7 @@ fn messages_from_before_the_retention_move_with_the_home_and_are_replayed_in_ord
 }
 
 #[test]
-fn no_replay_begins_while_a_new_home_gathers_the_messages_of_other_nodes() {
+fn a_replay_that_begins_while_a_new_home_gathers_gets_the_messages_of_all_nodes() {
     let cluster = Cluster::with(2, &["-takeover-after=1h"]);
     set_policy(&cluster.nodes[0], "retention = '1h'");
     // The home must wait for the node whose consumer does not answer.
@@ -169,11 +169,11 @@ fn no_replay_begins_while_a_new_home_gathers_the_messages_of_other_nodes() {
         consumer
     }));
     set_policy(&cluster.nodes[0], "retention = '1h'\nonce = '1m'");
-    let refuses = |node: &Nsqd| node.get("/channel/seek?topic=t&channel=c&to=oldest").status == 503;
-    eventually("the home refuses", || cluster.nodes.iter().any(refuses));
+    cluster.nodes[0].post_ok("/cluster/seek?topic=t&channel=c&to=oldest", b"");
     drop(consumers);
     let home = &cluster.nodes[home_among(&cluster, &[0, 1])];
-    let create = || home.post("/channel/create?topic=t&channel=new&from=oldest", b"").status;
-    eventually("the channel is created", || create() == 200);
-    assert_eq!(home.channel_stats("t", "new")["depth"], 2);
+    home.post_ok("/channel/create?topic=t&channel=new&from=oldest", b"");
+    for channel in ["c", "new"] {
+        home.wait_for_stat("t", channel, "depth", 2);
+    }
 }
