@@ -249,7 +249,12 @@ impl ChapterInfo {
         replication: &mut dyn ReplicationHandle<D>,
     ) -> bool {
         while let Some(channel) = self.joining.pop() {
-            if self.is_listed(&channel) || !replication.list(self.name, &channel, first) {
+            // A channel of this name was deleted, and the state keeps what it has finished.
+            if self.is_listed(&channel) {
+                return false;
+            }
+            let is_accepted = replication.list(self.name, &channel, first);
+            if !is_accepted {
                 return false;
             }
             self.listed.insert(channel, ListedChannel::default());
@@ -378,14 +383,15 @@ impl<D: Disk> TopicLog<D> {
         let age = self.age();
         let Some(chapter) = self.chapter.as_mut() else { return true };
         let is_for_all =
-            chapter.began_as_backlog || name.is_ephemeral() && chapter.is_of_this_process;
+            chapter.began_as_backlog || (name.is_ephemeral() && chapter.is_of_this_process);
         mutant!(
             PausedChannelSkipsLog && !chapter.is_listed(name) && !name.is_ephemeral(),
             return false
         );
-        if chapter.role == Role::Demoted || !is_for_all && !chapter.is_listed(name) {
+        if chapter.role == Role::Demoted || !(is_for_all || chapter.is_listed(name)) {
             return false;
         }
+
         chapter.list(name, from.seq);
         match channel.cursors().get(id).map(|cursor| cursor.end) {
             Some(end) if end >= from => {}

@@ -134,7 +134,9 @@ impl Consumers {
     /// Puts a consumer back that has pulled `count` messages. Returns its rank.
     #[inline]
     pub(crate) fn end_pull(&mut self, mut consumer: Consumer, count: u64) -> Rank {
-        consumer.ticket.take_if(|_| count > 0);
+        if count > 0 {
+            consumer.ticket = None;
+        }
         let rank = consumer.rank;
         self.consumers.insert(consumer.id, consumer);
         rank

@@ -138,7 +138,10 @@ impl<D: Disk> StoredTopic<D> {
         }
         let is_whole = found.flaws.is_empty()
             && missing.is_empty()
-            && found.chapters.values().all(|it| it.originals_end <= Some(log.end().seq));
+            && found
+                .chapters
+                .values()
+                .all(|it| it.originals_end.is_none_or(|end| end <= log.end().seq));
         // With replication the own log is empty, so an empty log does not prove that there were no
         // channels.
         let lacks_channels = found.topic.is_none();
@@ -442,7 +445,9 @@ impl<D: Disk> StoredTopic<D> {
             is_written = self.save(now, owner);
             // There may be more to move.
             self.is_touched.fetch_or(!is_quiet, Ordering::Relaxed);
-            self.quiet_rounds.fetch_sub(u64::from(is_quiet), Ordering::Relaxed);
+            if is_quiet {
+                self.quiet_rounds.fetch_sub(1, Ordering::Relaxed);
+            }
         } else if is_quiet || is_aging || expires_soon && quiet_rounds > QUIET_ROUNDS_MAX {
             self.unless_gone(|| self.lock().rest());
         }

@@ -39,7 +39,7 @@ impl<H: Host> Executor<'_, H> {
     pub fn fail_over_from(self, node: NodeId) -> usize {
         let me = self.state().me();
         let is_affected =
-            |report: &&Report| report.term.primary == node || node == me && report.is_stale;
+            |report: &&Report| report.term.primary == node || (node == me && report.is_stale);
         let count = self.host().replicator().report().iter().filter(is_affected).count();
         self.submit(Input::Dead(node));
         let mut wanted = Vec::new();
@@ -67,9 +67,11 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn start_delivery(self, chapter: &Chapter, known: KnownChapter) {
         // This comes first. A deletion that removes the topic later must not find it made anew.
         let topic = self.host().topic(&chapter.topic);
-        if self.drop_before_delivery(chapter) {
+        let is_all_dropped = self.drop_before_delivery(chapter);
+        if is_all_dropped {
             return self.answer(Input::DeliveryFailed(chapter));
         }
+
         let delivered = self.is_withheld(chapter).and_then(|is_withheld| {
             if is_withheld {
                 Ok(false)
@@ -133,6 +135,7 @@ impl<H: Host> Executor<'_, H> {
         let mut earlier = self.host().replicator().expected_with(chapter);
         mutant!(FailoverIgnoresChapterOrder, earlier.clear());
         self.await_chapters(&topic, &earlier);
+
         // This node may have delivered the chapter before, and finished more since the output.
         self.close(chapter)?;
         if let Some(finished) = self.host().replicator().finished(chapter) {
@@ -141,6 +144,7 @@ impl<H: Host> Executor<'_, H> {
         if self.host().replicator().may_be_replayed_elsewhere(chapter) {
             topic.stored().lock().forget_replayed_positions(chapter.name(), &known);
         }
+
         let is_retained = known.channels.contains_key(&Reader::Retention);
         if topic.stored().takes_lack_of_channels() || known.lacks_channels() || is_retained {
             // New messages must not get only those channels that this chapter happens to create.
@@ -148,6 +152,7 @@ impl<H: Host> Executor<'_, H> {
             self.host().create_known_channels(&topic);
         }
         let messages = self.attach(chapter, &topic, known)?;
+
         let factor = self.host().replica_target(&chapter.topic).factor;
         self.host().replicator().raise_factor(self.host().now().mono, &chapter.topic, factor);
         self.keep_delivered_topic(&chapter.topic);

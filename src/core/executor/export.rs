@@ -22,6 +22,7 @@ use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving};
 use grapevine_storage::{Batch, read_chapter_state};
 use tracing::info;
 
+use crate::home::HomeExport;
 use crate::host::DiskOf;
 use crate::places::Place;
 use crate::{Executor, Host, HostedTopic as _};
@@ -29,7 +30,8 @@ use crate::{Executor, Host, HostedTopic as _};
 /// The size at which a chapter of unread messages ends. The originals stay on the disk until then.
 const CHAPTER_BYTES_MAX: u64 = 32 << 20;
 
-/// The same on a full disk, where only the reserve for checkpoints is left.
+/// The size at which a chapter ends on a full disk, where only the reserve for checkpoints is
+/// left.
 const SMALL_CHAPTER_BYTES_MAX: u64 = 256 << 10;
 
 /// Space for a few chapters, and for two segments of the default size.
@@ -150,13 +152,14 @@ impl<H: Host> Executor<'_, H> {
 
     /// Why a topic, whose lock is `core`, must export now.
     fn purpose_of_export(self, name: &TopicName, core: &mut Topic<DiskOf<H>>) -> Option<Purpose> {
-        let action = self.must_export_for_home(name, core);
-        if action == Some(true) {
+        let for_home = self.home_export(name, core);
+        if for_home == HomeExport::Needed {
             return Some(Purpose::Home);
         }
         if !self.has_node_for_export() {
             return None;
         }
+
         let leaving = self.host().replicator().leaving();
         let has_handover_begun = core.is_exporting() && core.unexported() > 0;
         let bytes_max =
@@ -166,14 +169,16 @@ impl<H: Host> Executor<'_, H> {
             let is_due = has_moved || self.state().exports().allowance() > 0;
             return is_due.then_some(Purpose::Retention);
         }
+
         if core.unexported() == 0 {
             return None;
         }
         match leaving {
-            Leaving::Drains if action.is_none() => Some(Purpose::Drain),
+            Leaving::Drains if for_home == HomeExport::NoHome => Some(Purpose::Drain),
             Leaving::No if matches!(self.home_role(name), HomeRole::NoHome | HomeRole::Serves) => {
                 let schedule = self.state().exports();
-                let is_due = schedule.factor_of_backlog(name) > Some(1) && schedule.allowance() > 0;
+                let is_due = schedule.factor_of_backlog(name).is_some_and(|factor| factor > 1)
+                    && schedule.allowance() > 0;
                 is_due.then_some(Purpose::Replicas)
             }
             Leaving::No | Leaving::Drains | Leaving::Stops => None,
@@ -247,7 +252,8 @@ impl<H: Host> Executor<'_, H> {
             return false;
         }
         let drains = self.host().replicator().leaving() == Leaving::Drains;
-        let is_replicated = self.state().exports().factor_of_backlog(core.name()) > Some(1);
+        let is_replicated =
+            self.state().exports().factor_of_backlog(core.name()).is_some_and(|factor| factor > 1);
         let home = match self.home_role(core.name()) {
             // With `in_order` this node keeps its replicas, so that it can take them back.
             HomeRole::NoHome if drains && !core.may_be_ordered() => None,
@@ -258,7 +264,7 @@ impl<H: Host> Executor<'_, H> {
         self.host().replicator().has_taker_for_retained(now, core.name(), home)
     }
 
-    /// The size of the largest file of finished messages that such a topic can export.
+    /// The size of the largest file of finished messages that this topic can export.
     pub(crate) fn finished_file_bytes_max(self, core: &Topic<DiskOf<H>>, whole_max: u64) -> u64 {
         if self.may_divide_files(core) { u64::MAX } else { whole_max }
     }
@@ -313,7 +319,8 @@ impl<H: Host> Executor<'_, H> {
         )
     }
 
-    /// The same for all topics whose home is another node.
+    /// How many retained messages this node has yet to export for homes on other nodes. A topic
+    /// whose lock is busy counts as one, so that a stop goes on waiting for it.
     pub(crate) fn retained_to_export_for_homes(self) -> u64 {
         let of_topic = |name: TopicName| {
             let topic = self.host().topic(&name)?;

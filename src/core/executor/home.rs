@@ -23,6 +23,14 @@ use crate::{Executor, Host, HostedTopic as _};
 /// The first word of the line with the members. No topic has this name.
 const MEMBERS_WORD: &str = "+members";
 
+/// Whether a topic must export its messages without replicas for a home.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum HomeExport {
+    NoHome,
+    NotNeeded,
+    Needed,
+}
+
 /// The roles that are in force. The replicator may be ahead of them.
 #[derive(Debug, Default)]
 pub(crate) struct AppliedHomes {
@@ -266,7 +274,7 @@ impl<H: Host> Executor<'_, H> {
                 progress.can_export =
                     progress.unexported_bytes <= MOVE_REST_BYTES_MAX || self.has_ample_space();
                 must_export =
-                    core.is_exporting() || self.must_export_for_home(name, core) == Some(true);
+                    core.is_exporting() || self.home_export(name, core) == HomeExport::Needed;
             });
         }
         progress.highest_id = self.host().ids().high_water();
@@ -278,21 +286,18 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Whether a topic, whose lock is `core`, must export for its home or its next home. `None`: it
-    /// has no home.
-    pub(crate) fn must_export_for_home(
-        self,
-        name: &TopicName,
-        core: &Topic<DiskOf<H>>,
-    ) -> Option<bool> {
-        let change = self.state().homes().change(name).filter(|it| it.role != HomeRole::NoHome)?;
-        Some(match change.action {
+    /// Whether a topic, whose lock is `core`, must export for its home or its next home.
+    pub(crate) fn home_export(self, name: &TopicName, core: &Topic<DiskOf<H>>) -> HomeExport {
+        let change = self.state().homes().change(name).filter(|it| it.role != HomeRole::NoHome);
+        let Some(change) = change else { return HomeExport::NoHome };
+        let is_needed = match change.action {
             PendingAction::None => false,
             PendingAction::Copy { exports, .. } => {
                 exports && core.unexported_bytes() > MOVE_REST_BYTES_MAX && self.has_ample_space()
             }
             PendingAction::HandOver { .. } => core.unexported() > 0,
-        })
+        };
+        if is_needed { HomeExport::Needed } else { HomeExport::NotNeeded }
     }
 
     /// The topics for which [`export`](Self::export) has work because of their homes.
@@ -303,7 +308,7 @@ impl<H: Host> Executor<'_, H> {
         topics.retain(|topic| !self.state().exports().is_postponed(topic.name(), now));
         topics.retain(|topic| {
             self.host().try_lock(topic).is_some_and(|core| {
-                core.is_exporting() || self.must_export_for_home(topic.name(), &core) == Some(true)
+                core.is_exporting() || self.home_export(topic.name(), &core) == HomeExport::Needed
             })
         });
         topics

@@ -171,7 +171,7 @@ pub trait Host {
     /// The topic, if the node has it.
     fn topic(&self, name: &TopicName) -> Option<Arc<Self::Topic>>;
 
-    /// The same, but a topic that another thread is creating right now is waited for.
+    /// The topic, if the node has it. One that another thread is creating right now is waited for.
     fn topic_after_creation(&self, name: &TopicName) -> Option<Arc<Self::Topic>> {
         self.topic(name)
     }

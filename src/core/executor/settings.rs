@@ -37,8 +37,8 @@ use crate::{Executor, Host, HostedTopic as _};
 /// one keeps the messages that were published since.
 const PROMPT_MAX: Duration = Duration::from_secs(1);
 
-/// How long such a request stays unanswered unless all members have applied it. So no node drops
-/// what is published after the answer, even if its clock is a second behind.
+/// How long an emptying or a deletion stays unanswered unless all members have applied it. So no
+/// node drops what is published after the answer, even if its clock is a second behind.
 pub const DROP_WAIT: Duration = PROMPT_MAX.saturating_mul(2);
 
 /// Time between two exchanges of settings that a node begins while nothing changes.

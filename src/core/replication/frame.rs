@@ -208,10 +208,40 @@ const NODE_TOPIC: &str = "node#ephemeral";
 
 /// The topic of the first frame on a stream. Its chapter number is the sender's [`REVISION`], and
 /// its payload has the [held topics](crate::held_topics). No replica has an ephemeral topic.
-pub(crate) const REVISION_TOPIC: &str = "revision#ephemeral";
+const REVISION_TOPIC: &str = "revision#ephemeral";
 
 /// The topic of the only frame that a node sends while its disk hangs, also a `NoReplica`.
-pub(crate) const HANGING_TOPIC: &str = "hanging#ephemeral";
+const HANGING_TOPIC: &str = "hanging#ephemeral";
+
+/// What a frame is about, if that is its sender and not a chapter.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Notice {
+    /// The first frame on a stream.
+    Greeting { revision: u32 },
+    /// The sender has stepped down, because its disk hangs.
+    Hanging,
+}
+
+impl Notice {
+    /// The name that the frame of `sender` has in the place of a chapter.
+    pub(crate) fn encode(self, sender: NodeId) -> Chapter {
+        let (topic, number) = match self {
+            Self::Greeting { revision } => (REVISION_TOPIC, revision),
+            Self::Hanging => (HANGING_TOPIC, 0),
+        };
+        let topic = TopicName::new(topic).expect("the name is valid");
+        Chapter { topic, writer: sender, epoch: 0, number }
+    }
+
+    /// Reads what [`encode`](Self::encode) wrote. Returns `None` for a real chapter.
+    pub(crate) fn decode(chapter: &Chapter) -> Option<Self> {
+        match chapter.topic.as_str() {
+            REVISION_TOPIC => Some(Self::Greeting { revision: chapter.number }),
+            HANGING_TOPIC => Some(Self::Hanging),
+            _ => None,
+        }
+    }
+}
 
 /// The purpose of a [`Payload::Status`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]

@@ -106,7 +106,7 @@ impl ActiveTopics {
         self.with_idle_usage().0
     }
 
-    /// The same, and the usage of all other topics together.
+    /// The active topics, and the usage of all other topics together.
     pub(super) fn with_idle_usage(&self) -> (Vec<Arc<Topic>>, Usage) {
         let state = self.0.lock();
         (state.active.values().filter_map(Weak::upgrade).collect(), state.idle_usage)

@@ -183,14 +183,25 @@ impl Channel {
         record: &Record<'_>,
         now: Now,
     ) -> bool {
-        let is_compacted = |ids: &mut std::collections::BTreeSet<_>| {
-            // Outside a replay, a message of another node may have the id of a compacted one.
-            let is_known = !log_id.is_chapter() || record.position < cursor.new_from;
-            is_known && ids.remove(&CompactedId::new(log_id, record.id))
-        };
-        !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq)
-            || !self.compacted_ids.is_empty() && is_compacted(&mut self.compacted_ids)
-            || record.deliver_at != 0 && self.skip_deferred(log_id, cursor, record, now)
+        // Another node has finished this record.
+        if !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq) {
+            return true;
+        }
+
+        // Compaction has moved this message, so the channel has it already. Outside a replay, a
+        // record of another node may have the same id and be another message.
+        let may_be_compacted = !log_id.is_chapter() || record.position < cursor.new_from;
+        if may_be_compacted && !self.compacted_ids.is_empty() {
+            let was_compacted = self.compacted_ids.remove(&CompactedId::new(log_id, record.id));
+            if was_compacted {
+                return true;
+            }
+        }
+
+        if record.deliver_at == 0 {
+            return false;
+        }
+        self.skip_deferred(log_id, cursor, record, now)
     }
 
     /// Skips a deferred publish that was read from the log. Returns `false` if it must be delivered

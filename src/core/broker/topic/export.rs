@@ -31,7 +31,8 @@ impl<D: Disk> Topic<D> {
         self.logs.own.backlog() + self.durable_channels().map(Channel::unreplicated).sum::<u64>()
     }
 
-    /// The same for the channel that has the most, so that each message counts about once.
+    /// The number of unfinished messages that an export would move, in the backlog and in the
+    /// channel that has the most. So each message counts about once.
     pub fn unreplicated(&self) -> u64 {
         if self.name.is_ephemeral() {
             return 0;

@@ -105,10 +105,13 @@ impl<D: Disk> Searched<D> {
         let firsts = readers.map(|(_, done)| done.first_missing(0));
         let mut wanted = Vec::from_iter(firsts.chain([known.backlog_from()]));
         wanted.sort_unstable_by(|a, b| b.cmp(a));
-        let (start, end) = (log.start(), log.end());
+
+        let start = log.start();
+        let end = log.end();
         let read_max = log.options().segment_bytes_max / READ_SHARE;
         let is_unread = from.is_none() && end.offset - start.offset > read_max;
         let from = from.unwrap_or_default().clamp(start, end);
+
         let mut deferred = Vec::new();
         let mut positions = BTreeMap::new();
         let mut last_end = from;
@@ -294,7 +297,7 @@ impl<D: Disk> Topic<D> {
         let durable = Vec::from_iter(durable.cloned());
         known.channels.extend(durable.iter().map(|name| (Reader::of(name), Ranges::new())));
         // If the journal has the chapter, it also knows what a pause holds back.
-        known.began_as_backlog = durable.is_empty() || self.is_paused && saved.is_none();
+        known.began_as_backlog = durable.is_empty() || (self.is_paused && saved.is_none());
         durable
     }
 
@@ -344,6 +347,7 @@ impl<D: Disk> Topic<D> {
         for publish in searched.deferred.iter_mut() {
             publish.pending.log_id = id;
         }
+
         let Searched { mut log, from, is_unread, mut deferred, positions, progress } = searched;
         let start = log.start();
         let end = log.end();
@@ -353,6 +357,7 @@ impl<D: Disk> Topic<D> {
         let chapter =
             chapter_info(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
         log.set_replicated(chapter.role != Role::LocalOnly);
+
         let mut log = TopicLog::new(log, high_watermark, Some(chapter));
         log.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));

@@ -140,7 +140,8 @@ impl<D: Disk> Topic<D> {
         self.drop_after(None, now)
     }
 
-    /// As [`drop_excess`](Self::drop_excess). `published` has just been stored.
+    /// Takes one step of dropping the messages that are too old or exceed a limit. `published` has
+    /// just been stored. Returns whether more must be dropped.
     pub(super) fn drop_after(&mut self, published: Option<&Batch>, now: Now) -> io::Result<bool> {
         let mut bytes_left = DROPPED_BYTES_MAX;
         if !self.limits.are_used() || self.is_exiting {

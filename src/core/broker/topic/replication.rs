@@ -37,7 +37,6 @@ use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
 use crate::topic::ending::EndReason;
-use crate::topic::handover::Handover;
 use crate::topic::{PublishError, Wakes};
 use crate::topic_log::{DeferredPublish, TopicLog};
 use crate::{IdSource, Topic};
@@ -111,19 +110,23 @@ impl<D: Disk> Topic<D> {
             let end = records.end();
             if end.offset / CHAPTER_SEGMENTS_MAX >= records.options().segment_bytes_max {
                 self.end_chapters(EndReason::Full(id));
-            } else if !chapter.list_joining(end.seq, replication) {
-                self.end_chapters(EndReason::ChannelRefused(id));
             } else {
-                return Ok(id);
+                let are_listed = chapter.list_joining(end.seq, replication);
+                if are_listed {
+                    return Ok(id);
+                }
+                self.end_chapters(EndReason::ChannelRefused(id));
             }
         }
+
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
         let listed: BTreeSet<_> = durable.cloned().collect();
         let is_compacted = purpose == Purpose::Compaction;
-        let began_as_backlog = listed.is_empty() || self.is_paused && !is_compacted;
+        let began_as_backlog = listed.is_empty() || (self.is_paused && !is_compacted);
         let new = NewChapter { listed, began_as_backlog, is_compacted };
         let (name, mut log) = replication.begin(&new)?;
         log.set_replicated(true);
+
         let id = self.next_log_id(purpose);
         let mut chapter = ChapterInfo::begun(name, new.listed, began_as_backlog);
         self.replays.mark_new(&mut chapter);
@@ -414,7 +417,7 @@ impl<D: Disk> Topic<D> {
             let is_busy = |log: &TopicLog<D>| log.backlog() > 0 || log.unsaved.is_some();
             let is_needed = is_read
                 || self.logs.get(id).is_some_and(is_busy)
-                || role == Role::LocalOnly && self.retained_from(id, end, now) < end;
+                || (role == Role::LocalOnly && self.retained_from(id, end, now) < end);
             if !is_needed {
                 unneeded.push((name, role));
             }
@@ -515,20 +518,28 @@ impl<D: Disk> Topic<D> {
         self.collect_updates();
         let retains = self.retains_in_chapters();
         let durable = || self.channels.iter().filter(|(name, _)| !name.is_ephemeral());
-        let updates = self.logs.iter_mut().filter_map(|(id, log)| {
-            let chapter = log.chapter.as_mut()?;
+
+        let mut all = Vec::new();
+        for (id, log) in self.logs.iter_mut() {
+            let Some(chapter) = log.chapter.as_mut() else { continue };
             if retains && !id.is_compacted() {
                 chapter.retain_from(log.records.start().seq, log.high_watermark.seq);
             }
             let mut updates = chapter.take_updates(log.high_watermark);
             updates.damage = log.records.take_unrepaired();
-            let is_answered = |handover: &mut Handover| {
-                !durable().any(|(_, it)| handover.waits_for(it) && it.has_in_flight(id))
-            };
-            updates.is_answered = chapter.waits_for_answers.take_if(is_answered).is_some();
-            (chapter.role != Role::LocalOnly && updates != ChapterUpdates::default())
-                .then_some((chapter.name, updates))
-        });
-        updates.collect()
+
+            if let Some(handover) = chapter.waits_for_answers
+                && !durable().any(|(_, it)| handover.waits_for(it) && it.has_in_flight(id))
+            {
+                chapter.waits_for_answers = None;
+                updates.is_answered = true;
+            }
+
+            // The other nodes have forgotten a chapter that is only local.
+            if chapter.role != Role::LocalOnly && updates != ChapterUpdates::default() {
+                all.push((chapter.name, updates));
+            }
+        }
+        all
     }
 }

@@ -40,18 +40,22 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn retained_from(&mut self, id: LogId, floor: Position, now: Now) -> Position {
         mutant!(IgnoresRetention, return floor);
         let Some(log) = self.logs.get_mut(id) else { return floor };
+
+        // A compacted log has only unfinished messages, and a demoted one is retained elsewhere.
         let may_retain = !id.is_compacted() && log.role() != Some(Role::Demoted);
         let Some(time) = self.limits.rules().retention.filter(|_| may_retain && !self.is_disk_full)
         else {
             log.retention.from = None;
             return floor;
         };
+
         let limit = AgeLimit::new(time, now, &self.settings.clock_steps);
         let mut kept = log.retention.expiry.first_retained(&mut log.records, limit);
         // Other logs may keep the topic from ever being quiet, which would free this file too.
         if kept == log.records.end() {
             log.records.give_up_last();
         }
+
         kept = kept.max(log.retention.given_up).max(log.retention.exported);
         log.retention.from = Some(kept);
         kept.min(floor)
@@ -116,7 +120,8 @@ impl<D: Disk> Topic<D> {
         names
     }
 
-    /// The entries of a new state for such a chapter. Its channels have finished all records.
+    /// The readers for the new state of a forgotten chapter that gets replicas again. Its channels
+    /// have finished all records.
     pub fn readers_of_retained(&self, name: ChapterName) -> Option<Finished> {
         let log = self.logs.get(self.logs.id_of(name)?)?;
         let durable = self.channels.keys().filter(|name| !name.is_ephemeral());

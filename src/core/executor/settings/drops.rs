@@ -164,7 +164,8 @@ impl<H: Host> Executor<'_, H> {
             || is_alone && (stats.unfinished() > 0 || is_in_replicas)
     }
 
-    /// The same for a topic, once its channels are deleted.
+    /// Whether a topic would exist again by now, if this node had followed its deletion at once.
+    /// Its channels are deleted already.
     fn needs_topic(self, core: &mut Topic<DiskOf<H>>, queue: &Queue, now: Now) -> bool {
         let stats = core.stats(now, &|_| true);
         let replicator = self.host().replicator();

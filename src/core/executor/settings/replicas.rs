@@ -65,7 +65,9 @@ impl<H: Host> Executor<'_, H> {
                 }
             }
         }
-        if self.finish_dropped(chapter) {
+
+        let has_dropped_any = self.finish_dropped(chapter);
+        if has_dropped_any {
             let finished = self.host().replicator().finished(chapter).cloned();
             let mut arriving = finished.unwrap_or_default();
             for done in arriving.values_mut() {
@@ -153,7 +155,9 @@ impl<H: Host> Executor<'_, H> {
         for (queue, cutoff) in &deletions {
             self.drop_in_replica(chapter, queue, Aspect::Deletion, *cutoff);
         }
-        self.finish_dropped(chapter) && self.host().replicator().is_finished(chapter)
+
+        let has_dropped_any = self.finish_dropped(chapter);
+        has_dropped_any && self.host().replicator().is_finished(chapter)
     }
 
     /// Whether this node is the writer or the primary of a chapter.

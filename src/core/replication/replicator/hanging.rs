@@ -17,7 +17,7 @@ use super::Replicator;
 use super::replica::Role;
 use crate::chapter::Chapter;
 use crate::events::{Config, Output};
-use crate::frame::{Frame, HANGING_TOPIC, Payload};
+use crate::frame::{Frame, Notice, Payload};
 
 /// A healthy disk under load may take nearly this long for one operation.
 const HANG_MIN: Duration = Duration::from_secs(3);
@@ -109,9 +109,7 @@ impl Replicator {
         if !self.has_stepped_down() {
             return None;
         }
-        let topic = TopicName::new(HANGING_TOPIC).expect("the name is valid");
-        let chapter = Chapter { topic, writer: self.me, epoch: 0, number: 0 };
-        Some(Frame::new(0, &chapter, Payload::NoReplica).encode())
+        Some(Frame::new(0, &Notice::Hanging.encode(self.me), Payload::NoReplica).encode())
     }
 
     /// Whether a node counts as down, because its disk hangs.

@@ -17,10 +17,7 @@ use super::stream::{Run, Stream};
 use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::{Aspect, Entry, Queue, REPLICAS_MAX, Value, node_request_of};
 use crate::events::Output;
-use crate::frame::{
-    Frame, FrameError, HANGING_TOPIC, Payload, REVISION_MIN, REVISION_TOPIC, StatusKind, Updates,
-    span,
-};
+use crate::frame::{Frame, FrameError, Notice, Payload, REVISION_MIN, StatusKind, Updates, span};
 use crate::held_topics::HeldTopics;
 
 /// Most bytes of a record: its header, and the greatest length that fits into it. `-max-msg-size`
@@ -106,12 +103,15 @@ impl Replicator {
             Some(_) => return Err(FrameError::OutOfSequence),
             None => None,
         };
-        if *chapter.topic == *REVISION_TOPIC {
-            return self.receive_greeting(now, from, chapter.number, &payload);
-        }
-        if *chapter.topic == *HANGING_TOPIC {
-            self.receive_hanging_notice(now, from);
-            return Ok(());
+        match Notice::decode(&chapter) {
+            Some(Notice::Greeting { revision }) => {
+                return self.receive_greeting(now, from, revision, &payload);
+            }
+            Some(Notice::Hanging) => {
+                self.receive_hanging_notice(now, from);
+                return Ok(());
+            }
+            None => {}
         }
         self.note_name(&chapter);
         if updates.is_some()

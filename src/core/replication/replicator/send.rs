@@ -9,7 +9,7 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{Frame, Payload, REVISION, REVISION_TOPIC, StatusKind};
+use crate::frame::{Frame, Notice, Payload, REVISION, StatusKind};
 
 impl Replicator {
     /// Sends one frame, if there is a stream.
@@ -27,12 +27,10 @@ impl Replicator {
 
     /// Tells a node which kinds of frames this build knows, and which homes must wait for this one.
     pub(super) fn announce_revision(&mut self, to: NodeId) {
-        if let Ok(topic) = TopicName::new(REVISION_TOPIC) {
-            let revision = Chapter { topic, writer: self.me, epoch: 0, number: REVISION };
-            let held = self.held_topics(to).encode();
-            let payload = held.as_ref().map_or(Payload::NoReplica, |bytes| Payload::More { bytes });
-            self.send(to, &revision, payload);
-        }
+        let greeting = Notice::Greeting { revision: REVISION }.encode(self.me);
+        let held = self.held_topics(to).encode();
+        let payload = held.as_ref().map_or(Payload::NoReplica, |bytes| Payload::More { bytes });
+        self.send(to, &greeting, payload);
     }
 
     /// Whether there is a stream to `node`, and its first frame has arrived.

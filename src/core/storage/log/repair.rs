@@ -88,7 +88,7 @@ impl<D: Disk> Log<D> {
         self.read_set_aside(range, bytes_max, bytes)
     }
 
-    /// The same from only the files that were set aside, for a repair of this log itself.
+    /// Reads records from only the files that were set aside, for a repair of this log itself.
     ///
     /// # Errors
     ///
