@@ -152,6 +152,12 @@ impl ChapterState {
         self.channels.contains_key(&Reader::Retention)
     }
 
+    /// Whether any replay has needed records of the chapter.
+    pub(crate) fn has_replays(&self) -> bool {
+        let mut readers = self.channels.iter();
+        readers.any(|(reader, done)| matches!(reader, Reader::Replay(_)) && *done != Ranges::all())
+    }
+
     /// Number of records from `from` up to `end` that only retention needs.
     pub(crate) fn count_retained(&self, from: u64, end: u64) -> u64 {
         if !self.is_retained() {

@@ -278,6 +278,10 @@ impl Replicator {
                 replica.forget_ends_of_secondaries();
             }
         }
+        if leaving == Leaving::Stops {
+            self.save_replays();
+        }
+
         self.leaving = leaving;
         self.leaving_since = now;
         self.next_round = now;

@@ -140,7 +140,7 @@ fn a_node_that_cannot_fetch_its_policies_says_what_to_do_and_keeps_its_messages(
     assert!(refused.stderr.contains("start another node of the cluster"), "{}", refused.stderr);
     destroy(&node, "policies"); // flips the bits back, like a backup
     node.launch();
-    assert_eq!(retained(&node), 1);
+    eventually("the message is still retained", || retained(&node) == 1);
 }
 
 #[test]

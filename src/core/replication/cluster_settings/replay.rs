@@ -1,7 +1,7 @@
 //! A replay as an entry of the cluster's settings.
 //!
 //! Retained messages may be on their way between nodes when a replay is requested, or on a node
-//! that is down. So the request is recorded, and each chapter gets it wherever it is delivered next.
+//! that is down. So the request is recorded, and each chapter gets it from its next primary.
 
 use std::collections::BTreeMap;
 

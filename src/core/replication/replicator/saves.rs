@@ -132,6 +132,17 @@ impl Replicator {
         }
     }
 
+    /// Saves the progress of replays before a stop. The next start takes that from the states, and
+    /// not from the journals, which a crash may have left behind the beginning of a replay.
+    pub(super) fn save_replays(&mut self) {
+        let unsaved = self.active_replicas().filter(|(_, replica)| {
+            replica.unsaved_since().is_some() && replica.state().has_replays()
+        });
+        for chapter in Vec::from_iter(unsaved.map(|(chapter, _)| chapter.clone())) {
+            self.save(&chapter, false);
+        }
+    }
+
     /// The disk refuses the state of a chapter. Records that rely on the state are not written, and
     /// none are sent.
     pub(super) fn not_saved(&mut self, now: Moment, chapter: &Chapter) {
