@@ -114,7 +114,7 @@ fn destroyed_policies_are_fetched_before_the_node_serves_or_removes_anything() {
     destroy(damaged, "policies");
     damaged.launch();
     assert_eq!([policies(damaged), policies(healthy)], [policy(&rules), policy(&rules)]);
-    assert_eq!(retained(damaged), 1);
+    eventually("the message is still retained", || retained(damaged) == 1);
     stop(damaged);
     assert_eq!(check(damaged, &[]).0, Some(0));
 }

@@ -357,7 +357,6 @@ impl<D: Disk> Topic<D> {
         let chapter =
             chapter_info(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
         log.set_replicated(chapter.role != Role::LocalOnly);
-
         let mut log = TopicLog::new(log, high_watermark, Some(chapter));
         log.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));

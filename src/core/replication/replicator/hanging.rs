@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::{mutant, sometimes};
-use grapevine_protocol::{Moment, TopicName};
+use grapevine_protocol::Moment;
 
 use super::Replicator;
 use super::replica::Role;
-use crate::chapter::Chapter;
 use crate::events::{Config, Output};
 use crate::frame::{Frame, Notice, Payload};
 

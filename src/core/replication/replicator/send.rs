@@ -3,7 +3,7 @@
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
-use grapevine_protocol::{Moment, TopicName};
+use grapevine_protocol::Moment;
 
 use super::Replicator;
 use super::replica::{Replica, Role};
