@@ -9,7 +9,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `process` | one process and its topics |
-//! | `store` | its data path, and what faults leave of it |
+//! | `store`, `disk_space` | its data path, what faults leave of it, and its size |
 //! | `clients` | consumers and their connections |
 //! | `gateways` | with `gateway`: the sessions of consumers, and their legs to the nodes |
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
@@ -22,6 +22,7 @@
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
 //! | `procedures` | with `procedures`: the operator's steps |
 //! | `requests` | with `cluster_requests`: what operators have asked of all nodes |
+//! | `replays` | with `retention`: the rules R19 to R21 |
 //! | `year` | with `week`: the rules Y1 to Y3 |
 //! | `named` | topics by name with real policies, which the ledgers do not follow |
 //! | `observer`, `redundancy` | what clients see and how many replicas there are, for the results |
@@ -29,6 +30,8 @@
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
 
 pub(crate) mod clients;
+mod counters;
+pub(crate) mod disk_space;
 pub(crate) mod forwarding;
 pub(crate) mod gateways;
 pub(crate) mod homes;
@@ -44,6 +47,7 @@ pub(crate) mod procedures;
 pub(crate) mod process;
 pub(crate) mod publishers;
 pub(crate) mod redundancy;
+pub(crate) mod replays;
 pub(crate) mod replication;
 pub(crate) mod requests;
 pub(crate) mod store;
@@ -63,11 +67,12 @@ use grapevine_executor::{Drain, Stop};
 use grapevine_gossip::NodeId;
 use grapevine_replication::{Chapter, Config, Leaving, ReplicaTarget};
 use grapevine_storage::Mode;
-use serde::Serialize;
 
 use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, NamedTopic, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
+use counters::Counters;
+use disk_space::DiskSpace;
 use forwarding::Forwarding;
 use gateways::Gateways;
 use homes::HomeLedger;
@@ -81,38 +86,12 @@ use process::replication::ReplicationOptions;
 use process::{Options, Process, TopicOptions};
 use publishers::Publishers;
 use redundancy::Redundancy;
+use replays::ReplayLedger;
 use replication::ReplicaLedger;
 use requests::RequestLedger;
 use store::Store;
 use streams::Streams;
 use year::Year;
-
-/// What the brokers of a run have done, in numbers.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(crate) struct Counters {
-    pub(crate) published: u64,
-    pub(crate) acknowledged: u64,
-    pub(crate) refused: u64,
-    /// Messages refused because a queue was full.
-    pub(crate) overflowed: u64,
-    /// Messages dropped by policies.
-    pub(crate) dropped: u64,
-    pub(crate) dead_letters: u64,
-    /// Messages that were not stored, because their ids were known.
-    pub(crate) repeats: u64,
-    pub(crate) delivered: u64,
-    pub(crate) finished: u64,
-    pub(crate) requeued: u64,
-    pub(crate) late_answers: u64,
-    /// Messages that gateways have given back unseen.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub(crate) returned_unseen: u64,
-    pub(crate) connections: u64,
-}
-
-const fn is_zero(count: &u64) -> bool {
-    *count == 0
-}
 
 /// One node's broker.
 #[derive(Debug, Default)]
@@ -126,6 +105,8 @@ pub(crate) struct Host {
     pub(crate) has_jumps: bool,
     /// Whether its disk has been full.
     pub(crate) was_full: bool,
+    /// Whether its disk has been too short of space for all its retained messages.
+    pub(crate) was_short: bool,
     /// The id of its last process.
     pub(crate) last_id: NodeId,
     /// The id under which it has last had a stream to another node.
@@ -207,6 +188,7 @@ pub(crate) struct Brokers {
     pub(crate) named: Option<NamedTopics>,
     pub(crate) operator: Operator,
     pub(crate) requests: RequestLedger,
+    pub(crate) replays: ReplayLedger,
     /// Set in a run with `week`.
     pub(crate) year: Option<Year>,
     pub(crate) observer: Observer,
@@ -236,6 +218,7 @@ impl Brokers {
     /// The brokers of a plan, if it has any.
     pub(crate) fn new(plan: &Plan) -> Option<Box<Self>> {
         let broker = plan.broker.clone()?;
+        let rng = Domain::new(plan.seed, "broker");
         let host = |index: usize| {
             let goes_back = plan.faults.iter().any(|timed| {
                 matches!(timed.fault, Fault::Crash { disk: DiskFate::Old(_), node, .. }
@@ -245,9 +228,14 @@ impl Brokers {
                 matches!(timed.fault, Fault::Clock { node, wall_jump_ms, .. }
                     if node == index && wall_jump_ms != 0)
             });
-            Host { store: Store::new(goes_back), has_jumps, ..Host::default() }
+            let mut store = Store::new(goes_back);
+            if broker.replays.disk_size > 0 {
+                let share = 0.5 + 0.5 * rng.draw(&[DISK_SIZE, index as u64]).unit(0);
+                let size = broker.replays.disk_size as f64 * share;
+                store.set_space(Some(DiskSpace::new(size as u64)));
+            }
+            Host { store, has_jumps, ..Host::default() }
         };
-        let rng = Domain::new(plan.seed, "broker");
         let deployment = broker.deployment.as_ref();
         let topics = deployment.map_or(plan.topics, |it| it.topics.len());
         let topics = u32::try_from(topics).unwrap_or(u32::MAX).max(1);
@@ -266,6 +254,7 @@ impl Brokers {
             named: deployment.map(|it| NamedTopics::new(plan, it)),
             operator: Operator::default(),
             requests: RequestLedger::default(),
+            replays: ReplayLedger::default(),
             year: broker.has_weeks().then(|| Year::new(broker.week)),
             observer: Observer::default(),
             redundancy: Redundancy::default(),
@@ -370,13 +359,28 @@ impl Brokers {
             true => Mode::WriteThrough,
             false => Mode::WriteBehind { messages_max: between(0, 2.0, 60.0) },
         };
+        let replays = self.plan.replays;
+        let policies_with = |retention: Option<Duration>| {
+            policies::policies(Rules { retention, ..self.rules }, self.has_json_bodies())
+        };
+        let is_set_later = !replays.retention_at.is_zero();
+        let retains_at_start = replays.has_retention() && !is_set_later;
+        // Retained messages are deleted file by file, so a disk must have space for many.
+        let segment_bytes_max = match replays.disk_size {
+            0 => between(1, 500.0, 10_000.0),
+            size => between(1, size as f64 / 40.0, size as f64 / 10.0),
+        };
         Options {
             mode,
             is_fsync: self.is_fsync(),
-            segment_bytes_max: between(1, 500.0, 10_000.0),
+            segment_bytes_max,
             msg_timeout: self.plan.msg_timeout,
             named_topics: Vec::new(),
-            policies: policies::policies(self.rules, self.has_json_bodies()),
+            policies: match retains_at_start {
+                true => policies_with(Some(replays.retention)),
+                false => policies_with(self.rules.retention),
+            },
+            later_policies: is_set_later.then(|| policies_with(Some(replays.retention))),
             id_bits: (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.bits(2) as u16 & 0x3f),
             replication: self.is_replicated().then(|| ReplicationOptions {
                 wanted: ReplicaTarget {
@@ -416,26 +420,6 @@ impl Brokers {
             false => self.rules,
         }
     }
-
-    /// The counters by name.
-    pub(crate) fn counters(&self) -> BTreeMap<String, u64> {
-        let counters = serde_json::to_value(self.counters).and_then(serde_json::from_value);
-        let mut counters: BTreeMap<String, u64> = counters.unwrap_or_default();
-        counters.insert("redelivered".to_owned(), self.ledger.redelivered);
-        counters.insert("lost_allowed".to_owned(), self.ledger.lost_allowed);
-        if self.is_replicated() {
-            counters.insert("degraded".to_owned(), self.replica_ledger.degraded);
-            counters.insert("redelivered".to_owned(), self.replica_ledger.redelivered);
-            counters.insert("lost_allowed".to_owned(), self.replica_ledger.lost_allowed);
-        }
-        if self.plan.procedures {
-            counters.insert("procedures".to_owned(), self.operator.procedures_begun());
-        }
-        if self.plan.homes.is_some() {
-            counters.insert("out_of_reach".to_owned(), self.home_ledger.excused);
-        }
-        counters
-    }
 }
 
 /// The latest start of a topic, as a share of the time with faults.
@@ -454,7 +438,8 @@ fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain) -> Clients
     let mut clients = Clients::default();
     for topic in 0..topics {
         let named = plan.deployment.as_ref().map(|it| &it.topics[topic as usize]);
-        let channels = named.map_or(plan.channels, |it| it.channels.len());
+        let channels =
+            named.map_or(plan.channels + plan.replays.late_channels, |it| it.channels.len());
         let is_at_each_gateway = named.is_some() && plan.gateway;
         let consumers = if is_at_each_gateway { plan.consumers * nodes } else { plan.consumers };
         for channel in 0..u32::try_from(channels).unwrap_or(u32::MAX) {
@@ -492,6 +477,9 @@ pub(crate) const CLUSTER_REQUEST: u64 = 11;
 pub(crate) const SESSION: u64 = 12;
 pub(crate) const JOB: u64 = 13;
 pub(crate) const WEEK: u64 = 14;
+pub(crate) const SEEK: u64 = 15;
+pub(crate) const LATE_CHANNEL: u64 = 16;
+const DISK_SIZE: u64 = 17;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

@@ -11,6 +11,7 @@ mod fault;
 mod jobs;
 mod link;
 pub mod renumber;
+mod replays;
 
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ pub use deployment::{
 pub use fault::{Class, DiskFate, DiskTrouble, Fault, Partition, Severity, TimedFault};
 pub use jobs::JobPlan;
 pub use link::{Burst, Delay, Link, LinkRule};
+pub use replays::ReplayPlan;
 
 pub use check::{NODES_MAX, Problem, check, problem};
 
@@ -336,6 +338,9 @@ pub struct BrokerPlan {
     /// Jobs that fail for good, and the policies that pace deliveries.
     #[serde(default, skip_serializing_if = "is_default")]
     pub jobs: JobPlan,
+    /// Replays, and the retention that they need.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replays: ReplayPlan,
     /// Topics by name with real policies. They replace the random load that the other fields
     /// describe.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -352,6 +357,7 @@ impl BrokerPlan {
             || self.hands_over
             || self.procedures
             || self.cluster_requests > 0.0
+            || self.replays.has_retention()
             || self.may_have_homes()
     }
 
@@ -360,9 +366,14 @@ impl BrokerPlan {
         self.operations > 0.0 || self.has_cluster_settings()
     }
 
-    /// Whether operators make requests to the whole cluster, so that nodes exchange settings.
+    /// Whether operators make requests to the whole cluster that may delete queues.
     pub(crate) const fn has_cluster_settings(&self) -> bool {
         self.cluster_requests > 0.0 || self.has_weeks()
+    }
+
+    /// Whether operators make any requests to the whole cluster, so that nodes exchange settings.
+    pub(crate) const fn exchanges_settings(&self) -> bool {
+        self.has_cluster_settings() || self.replays.has_retention()
     }
 
     pub(crate) const fn has_weeks(&self) -> bool {

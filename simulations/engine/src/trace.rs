@@ -92,6 +92,8 @@ pub enum What {
     Broker { op: &'static str, message: u64 },
     /// The node's role changes for a topic that has a home.
     Home { topic: u32, role: &'static str },
+    /// The node has accepted a request for a replay.
+    Replay { topic: u32, channel: u32 },
 }
 
 /// What a node has learned of a member.

@@ -341,6 +341,8 @@ pub enum SetName {
     Jobs,
     /// Bugs of spans that outlast a process, for the scenario year
     Year,
+    /// Bugs of replays, for the scenario replays
+    Replays,
     /// All bugs that need no brokers
     All,
 }

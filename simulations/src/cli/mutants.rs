@@ -81,6 +81,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Gateways => &[Set::Gateways],
             SetName::Jobs => &[Set::Jobs],
             SetName::Year => &[Set::Year],
+            SetName::Replays => &[Set::Replays],
             SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };
         return Ok(sets.iter().flat_map(|&set| Mutant::on(set)).collect());

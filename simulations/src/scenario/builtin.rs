@@ -51,6 +51,7 @@ builtins! {
     "gateways"
     "jobs"
     "year"
+    "replays"
 }
 
 /// All built-in scenarios, in display order.

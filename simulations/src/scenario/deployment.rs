@@ -11,12 +11,13 @@ use super::nodes::NodeSet;
 use crate::plan::{BrokerPlan, Deployment, Durability, NamedTopic, NodeSettings};
 
 /// The keys of the random load, with what takes their place.
-const OF_RANDOM_LOAD: [(&str, &str); 17] = [
+const OF_RANDOM_LOAD: [(&str, &str); 18] = [
     ("publish", "give each topic a rate"),
     ("channels", "name the channels of each topic"),
     ("body_bytes", "set it for each topic"),
     ("policy", "write policies = \"\"\"...\"\"\" with the text of a policy file"),
     ("homes", "write policies = \"\"\"...\"\"\" with the text of a policy file"),
+    ("retention", "write policies = \"\"\"...\"\"\" with the text of a policy file"),
     ("deferred", "their messages are not deferred"),
     ("defer_max", "their messages are not deferred"),
     ("operations", "no operator changes them"),

@@ -311,7 +311,34 @@ fn checked_broker(table: &Key<'_>, node_set: &NodeSet, version: u32) -> Checked<
     table.get("homes").only_if(!table.has("policy"), message)?;
     let message = "cluster.zones has the zones already: leave this key out";
     table.get("zones").only_if(node_set.zones.is_empty(), message)?;
+    check_replays(table)?;
     deployment::add(table, node_set, broker(table, version))
+}
+
+/// Refuses replays without a retention, and beside keys whose rules do not know replays.
+fn check_replays(table: &Key<'_>) -> Checked {
+    let has_retention = table.has("retention");
+    table.get("retention").must_last()?;
+    for name in ["retention_at", "seeks", "late_channels", "disk_size"] {
+        table.get(name).only_if(has_retention, "it needs broker.retention")?;
+    }
+    for name in ["policy", "week", "cluster_requests", "reject", "poison", "backoff"] {
+        let message = "the rules of replays do not know this: leave it or broker.retention out";
+        table.get(name).only_if(!has_retention, message)?;
+    }
+    Ok(())
+}
+
+/// Whether a key says `"sometimes"`, and the seed is in the half for which that means yes.
+fn is_sometimes(key: &Key<'_>) -> bool {
+    key.string() == Some("sometimes") && key.repetition(0).pick(2) == 1
+}
+
+fn homes(key: &Key<'_>) -> Option<HomePolicy> {
+    if is_sometimes(key) {
+        return Some(HomePolicy::ANY[key.pick(HomePolicy::ANY.len())]);
+    }
+    variant(key, &HomePolicy::ANY)
 }
 
 /// `version`: that of the file. Version 1 has shorter timeouts than a node.
@@ -322,6 +349,8 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         _ => crate::plan::node_timeouts(),
     };
     let week = table.or("week", seconds(0));
+    let replicas = table.count("replicas", 1);
+    let gateway = table.get("gateway");
     BrokerPlan {
         durability: variant(&table.get("durability"), &Durability::ANY)
             .unwrap_or(Durability::Kernel),
@@ -335,8 +364,11 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         msg_timeout: table.or("msg_timeout", msg_timeout),
         body_bytes: table.count("body_bytes", 100),
         policy: variant(&table.get("policy"), &QueuePolicy::ANY).unwrap_or_default(),
-        replicas: table.count("replicas", 1),
-        min_replicas: table.count("min_replicas", 1),
+        replicas,
+        min_replicas: match table.get("min_replicas").string() {
+            Some("all") => replicas,
+            _ => table.count("min_replicas", 1),
+        },
         takeover_after: table.or("takeover_after", takeover_after),
         drain_on_stop: table.or("drain_on_stop", seconds(0)),
         disk_delay: table.or("disk_delay", seconds(0)),
@@ -348,14 +380,21 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         hands_over: table.get("hands_over").flag().unwrap_or(false),
         procedures: table.get("procedures").flag().unwrap_or(false) || !week.is_zero(),
         week,
-        homes: variant(&table.get("homes"), &HomePolicy::ANY),
-        gateway: table.get("gateway").flag().unwrap_or(false),
+        homes: homes(&table.get("homes")),
+        gateway: gateway.flag().unwrap_or_else(|| is_sometimes(&gateway)),
         jobs: crate::plan::JobPlan {
             reject: table.or("reject", 0.0),
             poison: table.or("poison", 0.0),
             backoff: table.or("backoff", seconds(0)),
             max_rate: table.count("max_rate", 0),
             max_in_flight: table.count("max_in_flight", 0),
+        },
+        replays: crate::plan::ReplayPlan {
+            retention: table.or("retention", seconds(0)),
+            retention_at: table.or("retention_at", seconds(0)),
+            seeks: table.or("seeks", 0.0),
+            late_channels: table.count("late_channels", 0),
+            disk_size: table.or("disk_size", 0),
         },
         deployment: None,
     }

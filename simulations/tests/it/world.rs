@@ -339,6 +339,7 @@ fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
         sync_time: Duration::ZERO,
         gateway: false,
         jobs: Default::default(),
+        replays: Default::default(),
         durability: Durability::Kernel,
         publish: 50.0,
         deferred: 0.0,

@@ -138,6 +138,17 @@ pub const POINTS: &[&str] = &[
     // Settings of the cluster.
     "channel_emptied_late",
     "deleted_queue_kept",
+    // Replays and retention. The simulator marks these itself.
+    "replay_creates_channel",
+    "replay_while_node_is_down",
+    "replay_during_failover",
+    "replay_during_drain",
+    "replay_during_partition",
+    "replay_while_home_moves",
+    "replay_after_short_disk",
+    "retention_set_late",
+    "retained_deleted_for_space",
+    "disk_ran_full",
 ];
 
 /// Every site that [`buggify!`](crate::buggify!) asks about, named after the deviation. A name

@@ -357,6 +357,9 @@ mutants! {
     Y05 RetainsForRemovedNode Year
         "a writer keeps expired messages to compare them with a node that was removed",
 
+    R01 AppliesReplayOnlyAtRequest Replays
+        "a replay misses the chapters that a node begins to deliver after the request",
+
     Canary Canary Canary
         "a write of this node's own is lost at once",
 }

@@ -10,6 +10,7 @@ mod flights;
 mod holders;
 mod progress;
 mod reach;
+mod replays;
 mod retries;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -259,3 +259,22 @@ pub(crate) fn on_disk(store: &Store, topic: u32) -> io::Result<BTreeSet<u64>> {
         from = next;
     }
 }
+
+/// The numbers of the messages in the file of a topic that begins with the message id `first`.
+pub(crate) fn in_file_from(store: &Store, topic: u32, first: u64) -> Vec<u64> {
+    let chapters = store.chapters().into_iter().filter(|it| it.topic == names::topic(topic));
+    let dirs = chapters.filter_map(|chapter| store.chapter_dir(&chapter)).chain(store.dir(topic));
+    let mut numbers = Vec::new();
+    for mut log in dirs.filter_map(|dir| open_to_read(dir.main.snapshot()).ok()) {
+        for file in log.segments() {
+            drop(log.read(file.first, file.end.seq, &mut |record| {
+                if record.position == file.first && record.id != first {
+                    return std::ops::ControlFlow::Break(());
+                }
+                numbers.extend(number(record.body));
+                std::ops::ControlFlow::Continue(())
+            }));
+        }
+    }
+    numbers
+}

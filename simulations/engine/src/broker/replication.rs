@@ -6,6 +6,7 @@
 mod chapters;
 mod order;
 mod records;
+mod replays;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,6 +112,8 @@ pub(crate) struct Delivery<'a> {
     pub(crate) known_finished: &'a dyn Fn(&Chapter) -> Option<FinishedRanges>,
     /// Whether nothing has gone wrong in this run so far.
     pub(crate) is_calm: bool,
+    /// Whether a replay has undone a FIN of the message. R20 then stands for R4.
+    pub(crate) is_replayed: bool,
     pub(crate) now: Timestamp,
 }
 
@@ -245,7 +248,8 @@ impl ReplicaLedger {
 
     /// Checks that a consumer may get a message, and notes it.
     pub(crate) fn delivered(&mut self, delivery: Delivery<'_>) -> Result {
-        let Delivery { node, channel, number, known_finished, is_calm, now } = delivery;
+        let Delivery { node, channel, number, known_finished, is_calm, is_replayed, now } =
+            delivery;
         // Messages of refused publishes may be delivered too.
         let Some(message) = self.messages.get_mut(&number) else { return Ok(()) };
         if message.got.insert(channel)
@@ -282,7 +286,8 @@ impl ReplicaLedger {
         if message.places.iter().all(is_known_finished) {
             return Err(violation("R3", "finished-stays", node, what));
         }
-        if message.places.iter().all(|place| is_known_finished(place) || is_answered(place)) {
+        let was_told = |place| is_known_finished(place) || is_answered(place);
+        if !is_replayed && message.places.iter().all(was_told) {
             return Err(violation("R4", "asks-first", node, what));
         }
         let is_unreported = message.places.iter().any(|(of, _)| self.unreported.contains(of));

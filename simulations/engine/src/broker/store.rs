@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use grapevine_replication::Chapter;
+use grapevine_replication::{Capacity, Chapter};
 use grapevine_storage::{Disk as _, MemoryDisk, TopicFiles};
 
+use super::disk_space::DiskSpace;
 use super::names;
 use crate::plan::DiskTrouble;
 use crate::rng::Draw;
@@ -83,6 +84,8 @@ pub(crate) struct Store {
     at_kill: Option<Content>,
     /// The syncs of the folders that were removed.
     removed_syncs: u64,
+    /// `None`: the disk has no size, and only a fault makes it full.
+    space: Option<DiskSpace>,
     is_full: bool,
     lies: bool,
     has_bad_syncs: bool,
@@ -118,8 +121,45 @@ impl Store {
         self.content.disks().map(|disk| disk.list().unwrap_or_default().len()).sum()
     }
 
-    pub(crate) const fn is_full(&self) -> bool {
-        self.is_full
+    /// Whether a fault or the messages have filled the disk.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full || self.has_run_full()
+    }
+
+    /// Whether messages had filled a disk with a size at its last measurement.
+    pub(crate) fn has_run_full(&self) -> bool {
+        self.space.is_some_and(|space| space.is_full())
+    }
+
+    pub(crate) const fn space(&self) -> Option<DiskSpace> {
+        self.space
+    }
+
+    pub(crate) const fn set_space(&mut self, space: Option<DiskSpace>) {
+        self.space = space;
+    }
+
+    /// The capacity for the retained messages of other nodes.
+    pub(crate) fn capacity(&self) -> Capacity {
+        if self.is_full {
+            return Capacity::LOW;
+        }
+        self.space.map_or(Capacity::UNLIMITED, |space| space.capacity())
+    }
+
+    /// The bytes that the files of messages leave free.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        if self.is_full {
+            return 0;
+        }
+        let Some(space) = self.space else { return u64::MAX };
+        let mut used = 0;
+        for disk in self.content.disks() {
+            let names = disk.list().unwrap_or_default();
+            let segments = names.iter().filter(|name| name.ends_with(".seg"));
+            used += segments.filter_map(|name| disk.len(name).ok()).sum::<u64>();
+        }
+        space.size().saturating_sub(used)
     }
 
     /// Flips a bit in one of the files, or turns a block of it to zeros. Returns the chapter, if

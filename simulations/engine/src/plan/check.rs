@@ -204,7 +204,7 @@ const DELIVERY_LIMIT_MAX: usize = 1_000_000;
 /// Limits of `broker.week`. A shorter week would be over before its restarts.
 const WEEKS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(7 * 24 * 3600));
 
-fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 24] {
+fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 28] {
     use Amount::{Count, Rate, Share, Span};
     let BrokerPlan { publish, deferred, requeue, timeout, .. } = *broker;
     // Named topics have replication factors of their own.
@@ -234,6 +234,10 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 24] {
         ("broker.operations", Rate(broker.operations)),
         ("broker.cluster_requests", Rate(broker.cluster_requests)),
         ("broker.drain_on_stop", Span(broker.drain_on_stop, DEFERRALS)),
+        ("broker.retention", Span(broker.replays.retention, RETENTIONS)),
+        ("broker.retention_at", Span(broker.replays.retention_at, RETENTIONS)),
+        ("broker.seeks", Rate(broker.replays.seeks)),
+        ("broker.late_channels", Count(broker.replays.late_channels, CHANNELS_MAX)),
     ]
 }
 

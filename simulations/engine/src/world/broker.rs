@@ -23,6 +23,7 @@ use crate::outcome::Violation;
 use crate::trace::What;
 
 mod delivery;
+mod disk_space;
 mod disks;
 mod event;
 mod forwarding;
@@ -39,6 +40,7 @@ mod order;
 mod policies;
 mod procedures;
 mod publishers;
+mod replays;
 mod replication;
 mod replication_checks;
 mod results;
@@ -83,6 +85,7 @@ impl World<'_> {
         } else if has_procedures {
             self.broker_after(procedures::FIRST_AT, BrokerEvent::Procedure);
         }
+        self.schedule_replays();
         if has_gateways {
             self.broker_after(Duration::ZERO, BrokerEvent::GatewayTick { number: 0 });
         } else {
@@ -194,6 +197,11 @@ impl World<'_> {
             BrokerEvent::ClusterRequest { number } => self.request_of_cluster(b, number)?,
             BrokerEvent::Settings { from } => self.receive_settings(b, index, from as usize)?,
             BrokerEvent::CompareSettings => self.compare_settings(b)?,
+            BrokerEvent::SetRetention => self.set_retention(b)?,
+            BrokerEvent::Seek { number } => self.seek(b, number)?,
+            BrokerEvent::LateChannel { topic, channel } => {
+                self.create_late_channel(b, topic, channel)?
+            }
             BrokerEvent::EndDrain => self.end_drain(b, index)?,
             BrokerEvent::IoBatchEnded => self.io_batch_ended(b, index)?,
             BrokerEvent::PassedSavesEnded => self.passed_saves_ended(b, index)?,

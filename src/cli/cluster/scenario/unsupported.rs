@@ -22,6 +22,7 @@ pub(super) fn keys(plan: &Plan) -> BTreeSet<String> {
             ("broker.cluster_requests", broker.cluster_requests > 0.0),
             ("broker.procedures", broker.procedures),
             ("broker.policy", broker.policy != QueuePolicy::None),
+            ("broker.retention", broker.replays.has_retention()),
             ("broker.homes", broker.homes.is_some()),
         ]);
     }

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use grapevine_broker::{Coverage, KnownChapter, Moved, Seek, Stamp, Target, replays_of};
+use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Aspect, Chapter, Entry, Queue, Replay, Subject, Value};
 use grapevine_storage::{Reader, ReplayMark};
@@ -133,6 +134,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Applies the replays that a chapter has missed, which was just attached.
     pub(crate) fn replay_arrived(self, topic: &Arc<H::Topic>, chapter: &Chapter) {
+        mutant!(AppliesReplayOnlyAtRequest, return);
         for recorded in self.replays(topic.name()) {
             self.replay_chapter(topic, chapter, &recorded);
         }

@@ -44,6 +44,8 @@ pub enum Set {
     Jobs,
     /// Bugs of spans that outlast a process, found by the scenario `year`.
     Year,
+    /// Bugs of replays, found by the scenario `replays`.
+    Replays,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.

@@ -46,6 +46,14 @@ impl Flights {
         }
     }
 
+    /// Forgets the messages that `is_taken_back` selects by consumer, number and time of delivery.
+    pub(crate) fn end_taken_back(
+        &mut self,
+        is_taken_back: impl Fn(Subscription, u64, u64) -> bool,
+    ) {
+        self.0.retain(|flight| !is_taken_back(flight.to, flight.number, flight.since));
+    }
+
     /// Forgets the messages of these subscriptions.
     pub(crate) fn end_where(&mut self, is_over: impl Fn(&Subscription) -> bool) {
         self.0.retain(|flight| !is_over(&flight.to));

@@ -39,6 +39,17 @@ impl Deliveries {
         }
     }
 
+    /// Whether a delivery would break a rule, by what the process has done with its message so far.
+    pub(crate) fn refuses(&self, to: Subscription, message: Delivered, now: Now) -> bool {
+        let entry = self.0.get(&(to.node, message.number, to.channel));
+        entry.is_some_and(|entry| entry.refusal(message.attempts, now.mono).is_some())
+    }
+
+    /// Forgets a message in one channel, because a replay begins it anew.
+    pub(crate) fn forget_one(&mut self, at: Subscription, number: u64) {
+        self.0.remove(&(at.node, number, at.channel));
+    }
+
     /// Whether the process has delivered this message, and has had its chapter ever since.
     pub(crate) fn has(&self, subscription: Subscription, number: u64) -> bool {
         self.0.contains_key(&(subscription.node, number, subscription.channel))

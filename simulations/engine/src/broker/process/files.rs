@@ -54,9 +54,10 @@ impl Process {
     }
 
     /// The regular round over one topic. Returns whether its state was written. `None`: no change.
-    pub(crate) fn round(&mut self, topic: u32, now: Now) -> Option<bool> {
+    /// `is_disk_full`: it removes all finished messages, even retained ones.
+    pub(crate) fn round(&mut self, topic: u32, is_disk_full: bool, now: Now) -> Option<bool> {
         let hosted = self.topics.get_mut(&topic)?;
-        hosted.is_saved = hosted.stored.round(false, now, &NoLog)?;
+        hosted.is_saved = hosted.stored.round(is_disk_full, now, &NoLog)?;
         Some(hosted.is_saved)
     }
 

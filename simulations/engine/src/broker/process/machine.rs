@@ -6,7 +6,7 @@ use std::ops::DerefMut;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use grapevine_broker::{Deleted, FileOptions, IdSource, Now, Topic, TopicOwner, Wakes};
+use grapevine_broker::{Deleted, FileOptions, IdSource, Now, Policies, Topic, TopicOwner, Wakes};
 use grapevine_executor::{Executor, ExecutorState, Host, HostedTopic as _};
 use grapevine_hooks::buggify;
 use grapevine_protocol::{ChannelName, TopicName};
@@ -49,6 +49,27 @@ impl<'a> Machine<'a> {
 }
 
 impl Machine<'_> {
+    /// The policies in force. After a start, an operator may have set them earlier.
+    pub(crate) fn restore_policies(&self) -> Arc<Policies> {
+        let mut process = self.process.borrow_mut();
+        if self.replicator().settings().policies().is_some() {
+            process.apply_later_policies();
+        }
+        Arc::clone(&process.options.policies)
+    }
+
+    /// Whether messages have filled a disk with a size.
+    pub(crate) fn has_run_full(&self) -> bool {
+        self.store.borrow().has_run_full()
+    }
+
+    /// Whether messages have filled the disk so recently that homes may still be moving away.
+    pub(crate) fn has_just_run_full(&self) -> bool {
+        let full_for = self.store.borrow().space().and_then(|it| it.full_for(self.now.mono));
+        let config = self.process.borrow().options.replication.map(|it| it.config);
+        full_for.zip(config).is_some_and(|(time, config)| time < config.hang_timeout())
+    }
+
     fn create_channels(&self, topic: &Arc<SimulatedTopic>, channels: &[ChannelName]) {
         let executor = Executor::new(self);
         let created = executor.change(topic, |core, now, wakes| {
@@ -115,8 +136,13 @@ impl Host for Machine<'_> {
         }
     }
 
-    /// The policies of a run are those of its plan.
-    fn policies_changed(&self) {}
+    /// The policies of a run are those of its plan, whatever their text says.
+    fn policies_changed(&self) {
+        let policies = self.process.borrow_mut().apply_later_policies();
+        if let Some(policies) = policies {
+            Executor::new(self).set_home_policies(policies);
+        }
+    }
 
     fn settings_changed(&self) {
         self.process.borrow_mut().has_new_settings = true;
@@ -127,15 +153,15 @@ impl Host for Machine<'_> {
     }
 
     fn capacity_for_retained(&self) -> Capacity {
-        if self.store.borrow().is_full() { Capacity::LOW } else { Capacity::UNLIMITED }
+        self.store.borrow().capacity()
     }
 
     fn free_bytes(&self) -> u64 {
-        if self.store.borrow().is_full() { 0 } else { u64::MAX }
+        self.store.borrow().free_bytes()
     }
 
     fn spare_bytes(&self) -> u64 {
-        0
+        self.store.borrow().space().map_or(0, |space| space.spare_bytes())
     }
 
     /// No run deletes a topic that has a home.

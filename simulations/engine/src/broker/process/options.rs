@@ -25,6 +25,8 @@ pub(crate) struct Options {
     pub(crate) id_bits: u16,
     /// The policies of all queues.
     pub(crate) policies: Arc<Policies>,
+    /// The policies that replace them when an operator sets any.
+    pub(crate) later_policies: Option<Arc<Policies>>,
     /// The settings of each named topic, by number. Empty: all topics have the same.
     pub(crate) named_topics: Vec<TopicOptions>,
     /// `None`: messages have no replicas on other nodes.
@@ -41,6 +43,17 @@ pub(crate) struct TopicOptions {
 }
 
 impl Process {
+    /// Puts the policies in force that an operator sets during the run. Returns them, unless the
+    /// run has none or they are in force already.
+    pub(crate) fn apply_later_policies(&mut self) -> Option<Arc<Policies>> {
+        let policies = self.options.later_policies.take()?;
+        for hosted in self.topics.values() {
+            hosted.stored.with(|core, _| core.set_policies(&policies));
+        }
+        self.options.policies = Arc::clone(&policies);
+        Some(policies)
+    }
+
     /// The options for the files of a topic. `None`: those that all topics share.
     pub(super) fn file_options(&self, topic: Option<u32>) -> FileOptions {
         let mode = match self.options.mode {

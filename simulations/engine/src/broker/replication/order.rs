@@ -196,11 +196,13 @@ impl ReplicaLedger {
 
     /// Q7: checks that a channel has no message with a free key. A consumer with credit waits
     /// there. `is_open`: whether the node delivers a record, and does not know it as finished.
+    /// `is_replaying`: whether a message is unfinished again, because of a replay.
     pub(crate) fn has_no_free_key(
         &self,
         LocalTopic { node, topic }: LocalTopic,
         channel: u32,
         is_open: impl Fn(&(Chapter, u64)) -> bool,
+        is_replaying: impl Fn(u64) -> bool,
     ) -> Result {
         let is_new = |it: &Message| !it.got.contains(&channel) && it.places.len() == 1;
         let is_here = |it: &Message| it.places.iter().any(&is_open);
@@ -215,7 +217,9 @@ impl ReplicaLedger {
         let is_busy = |key: u32| {
             let mut of_key =
                 self.messages.iter().rev().filter(|(number, _)| key_of(**number) == key);
-            of_key.any(|(_, it)| !is_new(it) && (is_here(it) || may_be_here(it)))
+            of_key.any(|(number, it)| {
+                !is_new(it) && (is_here(it) || may_be_here(it) || is_replaying(*number))
+            })
         };
         let mut keys = BTreeSet::new();
         let waiting = self.messages.iter().filter(|(_, it)| waits(it)).map(|(number, _)| *number);

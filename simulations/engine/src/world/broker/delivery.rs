@@ -319,6 +319,7 @@ impl World<'_> {
             Answer::Finish => {
                 b.counters.finished += 1;
                 b.replica_ledger.finished(index, number, channel);
+                b.replays.finished(number, channel, self.now);
                 b.observer.finished(number, channel, self.now);
                 "finish"
             }
@@ -346,7 +347,10 @@ impl World<'_> {
         }
         let answered = Answered { number, answer, is_taken, now, msg_timeout: b.plan.msg_timeout };
         b.ledger.answered(subscription, answered)?;
-        b.replica_ledger.deliveries.answered(subscription, answered)?;
+        // A replay takes messages in flight from their consumers.
+        if is_taken || !b.replays.may_restart(subscription, number) {
+            b.replica_ledger.deliveries.answered(subscription, answered)?;
+        }
         self.settle_broker(b, index);
         self.pull_soon(b, index, conn);
         Ok(())

@@ -72,6 +72,12 @@ pub(in crate::world) enum BrokerEvent {
     Settings { from: u32 },
     /// All nodes must follow all requests by now.
     CompareSettings,
+    /// An operator gives the topics their retention.
+    SetRetention,
+    /// An operator rewinds a channel.
+    Seek { number: u32 },
+    /// An operator creates a channel with `from=oldest`.
+    LateChannel { topic: u32, channel: u32 },
     /// An operator ends a drain.
     EndDrain,
     /// The disk has done a batch of work on replicas.
@@ -136,6 +142,9 @@ impl BrokerEvent {
             Self::CrashAtNode { conn, .. } => (102, conn),
             Self::CrashAtGateway { consumer, .. } => (103, consumer),
             Self::Week { number } => (104, number),
+            Self::SetRetention => (105, 0),
+            Self::Seek { number } => (106, number),
+            Self::LateChannel { topic, .. } => (107, topic),
         }
     }
 }

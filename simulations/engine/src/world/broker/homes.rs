@@ -233,6 +233,8 @@ impl World<'_> {
         b.home_ledger.takes_key(&reach, to, number, self.now, until)?;
         // The replicas of a compacted chapter learn only later which channels need each record.
         let may_be_stray = !b.is_planned && b.replica_ledger.was_compacted(number);
+        // R21 checks the order of what a replay brings to a channel that is younger.
+        let may_be_stray = may_be_stray || b.replays.covers(number, to.channel);
         b.home_ledger.delivered(&reach, to, number, may_be_stray)
     }
 

@@ -113,14 +113,17 @@ impl World<'_> {
     pub(super) fn broker_round(&mut self, b: &mut Brokers, index: usize) -> Result {
         self.broker_later(ROUND, index, BrokerEvent::Round);
         self.check_names(b, index)?;
+        self.measure_disk(b, index);
+        self.settle_replays(b);
         let now = self.broker_now(index);
         let host = &mut b.hosts[index];
         let Some(process) = &mut host.process else { return Ok(()) };
         process.round_of_node(&host.store);
         for topic in process.topics() {
+            let is_disk_full = self.frees_all_finished(b, LocalTopic { node: index, topic });
             let host = &mut b.hosts[index];
             let Some(process) = &mut host.process else { return Ok(()) };
-            let is_saved = process.round(topic, now) == Some(true);
+            let is_saved = process.round(topic, is_disk_full, now) == Some(true);
             self.compact_chapters(b, LocalTopic { node: index, topic });
             self.check_dropped(b, index, topic)?;
             if is_saved {
@@ -305,6 +308,7 @@ impl World<'_> {
             DiskFate::Lose | DiskFate::Destroyed => {
                 b.hosts[index].store.lose();
                 b.dead_ids.push(id);
+                b.replays.disk_lost(index);
             }
             DiskFate::Old(age) => {
                 b.hosts[index].store.go_back(now.saturating_sub(nanos(age)));

@@ -256,7 +256,8 @@ impl World<'_> {
         message: Delivered,
     ) -> Result {
         let is_calm = self.quiet_since == 0 && !b.plan.has_requests() && !b.may_be_out_of_reach;
-        if !is_calm {
+        // A replay takes messages back that have not timed out.
+        if !is_calm || b.replays.interrupts(message.number, to.channel) {
             return Ok(());
         }
         for (other, session) in b.gateways.sessions().filter(|(other, _)| *other != hanging) {

@@ -58,8 +58,9 @@ impl World<'_> {
         if !is_there || !self.nodes[index].is_up() || host.leaving != Leaving::No {
             return Ok(());
         }
-        // The rules of homes know no pauses and no deletions.
-        let requests = if b.plan.homes.is_some() { &[Request::Drain] } else { &REQUESTS[..] };
+        // The rules of homes and of replays know no pauses and no deletions.
+        let only_drains = b.plan.homes.is_some() || b.plan.replays.has_retention();
+        let requests = if only_drains { &[Request::Drain] } else { &REQUESTS[..] };
         match requests[draw.pick(4, requests.len())] {
             Request::PauseChannel { is_paused } => {
                 let channel = Some(names::channel(channel));

@@ -112,6 +112,7 @@ impl World<'_> {
             }
             b.observer.stored(&stored, &channels);
             b.replica_ledger.stored(&stored, local, &chapter, first, &channels, due);
+            self.note_replayable(b, local, &stored);
             if let Some(retention) = b.rules_at(index).retention {
                 // After a failover, the clock of another node ends the retention.
                 b.replica_ledger.retain(&stored, self.now + nanos(retention) - SKEW_NS_MAX);
@@ -328,6 +329,9 @@ pub(super) fn store(
     batch: &mut Batch,
     is_unreplicated: bool,
 ) -> std::result::Result<Published, PublishError> {
+    if machine.has_run_full() {
+        return Err(PublishError::Disk(std::io::ErrorKind::StorageFull.into()));
+    }
     let now = machine.now();
     let mut handle = Executor::new(machine).replication_handle(topic, now);
     let uses_chapters =

@@ -76,8 +76,9 @@ impl World<'_> {
         for process in host.process.iter_mut() {
             process.start_replication(node.id, node.epoch, host.store.node());
         }
-        let has_roles = b.plan.may_have_homes() || b.rules.retention.is_some();
-        let home_policies = has_roles.then(|| b.options(index).policies);
+        let has_roles = b.plan.may_have_homes()
+            || b.rules.retention.is_some()
+            || b.plan.replays.has_retention();
         let earlier = b.named.as_ref().and_then(|it| it.earlier_homes(index, node.id, self.now));
         let address = format!("n{index}-{}:4151", b.hosts[index].machine);
         let loaded = self.on_machine(b, index, |machine| {
@@ -88,6 +89,7 @@ impl World<'_> {
                     executor.restore_setting(&subject, &entry);
                 }
             }
+            let policies = machine.restore_policies();
             for topic in machine.topics() {
                 executor.adopt_topic(&topic);
             }
@@ -95,7 +97,7 @@ impl World<'_> {
             if let Some(homes) = earlier {
                 machine.replicator().restore_homes(homes);
             }
-            if let Some(policies) = home_policies {
+            if has_roles {
                 executor.set_home_policies(policies);
             }
             Ok::<(), std::io::Error>(())

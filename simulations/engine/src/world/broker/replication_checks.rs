@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use grapevine_broker::with_replays;
 use grapevine_replication::{Chapter, Leaving, Output};
 use grapevine_storage::Reader;
 
@@ -34,6 +35,9 @@ impl World<'_> {
             || has_homes && b.is_planned && !b.may_be_out_of_reach;
         if has_homes {
             self.note_taken_back(b, subscription.topic);
+        }
+        if b.plan.replays.has_retention() {
+            self.check_replayed_delivery(b, subscription, message, is_calm)?;
         }
         let has_bad_disk = b.hosts.iter().any(|host| host.has_lost_data || host.was_full);
         let may_be_doubled = b.replica_ledger.was_compacted(message.number)
@@ -68,14 +72,18 @@ impl World<'_> {
         // place.
         let repeats_compaction = b.reused_ids.contains(&self.nodes[index].id)
             && b.replica_ledger.was_compacted(message.number);
-        let known_finished =
-            |chapter: &Chapter| process.filter(|_| !repeats_compaction)?.finished(chapter);
+        let known_finished = |chapter: &Chapter| {
+            let finished = process.filter(|_| !repeats_compaction)?.finished(chapter)?;
+            // A record that a replay still needs is not finished.
+            Some(with_replays(&finished, &finished))
+        };
         b.replica_ledger.delivered(Delivery {
             node: index,
             channel,
             number: message.number,
             known_finished: &known_finished,
             is_calm,
+            is_replayed: b.replays.was_reopened(message.number, channel),
             now: Timestamp { wall: now.wall, run: self.now },
         })
     }
@@ -135,7 +143,7 @@ impl World<'_> {
             process.replicator().map(|replicator| replicator.report()).unwrap_or_default();
         let is_held_back = process.topic(topic).is_none_or(|topic| {
             let core = topic.lock();
-            core.is_paused() || core.is_exporting()
+            core.is_paused() || core.is_exporting() || core.has_replay_waits()
         });
         let is_held_up = !process.awaited_chapters(topic).is_empty()
             || host.waits_for_disk()
@@ -149,11 +157,13 @@ impl World<'_> {
         let primary_chapters = process.primary_chapters(topic);
         let name = names::channel(channel);
         let Some(replicator) = process.replicator() else { return Ok(()) };
-        b.replica_ledger.has_no_free_key(local, channel, |(chapter, seq)| {
+        let is_open = |(chapter, seq): &(Chapter, u64)| {
             let finished = replicator.finished(chapter).and_then(|all| all.get(&Reader::of(&name)));
             primary_chapters.get(chapter).is_some_and(|end| seq < end)
                 && finished.is_some_and(|it| !it.contains(*seq))
-        })
+        };
+        let is_replaying = |number| b.replays.is_unfinished(number, channel);
+        b.replica_ledger.has_no_free_key(local, channel, is_open, is_replaying)
     }
 
     /// R11: after a failover, messages that were requeued with a delay count as deferred.
@@ -283,6 +293,7 @@ impl World<'_> {
                 self.now,
                 |number, place, channel| self.waits_at_primary(b, number, place, channel),
             )?;
+            self.finish_replays(b)?;
         }
         let mut reports = Vec::new();
         let mut replicas = Vec::new();

@@ -48,6 +48,10 @@ fn queue(topic: u32, channel: Option<u32>) -> Queue {
 impl Brokers {
     /// Whether a channel has its consumers now.
     pub(super) fn has_consumers(&self, topic: u32, channel: u32) -> bool {
+        let is_late = self.plan.replays.late_channels > 0 && channel as usize >= self.plan.channels;
+        if is_late {
+            return self.replays.has_replay(topic, channel);
+        }
         self.plan.cluster_requests == 0.0
             || self.requests.is_checked()
             || topic != QUIET_TOPIC && channel == 0
@@ -119,15 +123,17 @@ impl World<'_> {
 
     /// Tells the ledgers that a node may have taken messages back from their consumers.
     pub(super) fn settings_applied(&mut self, b: &mut Brokers, index: usize) -> Result {
-        b.replica_ledger.deleted(index, &[], |_| false);
+        // The ledger of replays says more exactly which messages a replay takes back.
+        if b.plan.has_cluster_settings() {
+            b.replica_ledger.deleted(index, &[], |_| false);
+        }
         self.run_replicator(b, index)
     }
 
     /// Begins the exchanges that are due in a round of a node: with all members after a change, and
     /// now and then with one.
     pub(super) fn exchange_settings_if_due(&mut self, b: &mut Brokers, index: usize, round: u32) {
-        let Some(process) =
-            b.hosts[index].process.as_mut().filter(|_| b.plan.has_cluster_settings())
+        let Some(process) = b.hosts[index].process.as_mut().filter(|_| b.plan.exchanges_settings())
         else {
             return;
         };
@@ -155,7 +161,7 @@ impl World<'_> {
 
     /// Lets two nodes send each other their settings.
     pub(super) fn exchange_settings(&mut self, b: &Brokers, one: usize, other: usize) {
-        if !b.plan.has_cluster_settings() {
+        if !b.plan.exchanges_settings() {
             return;
         }
         for (from, to) in [(one, other), (other, one)] {
@@ -178,6 +184,9 @@ impl World<'_> {
         self.on_machine(b, index, |machine| Executor::new(machine).note_membership());
         let Some(theirs) = self.compare_tables(b, index, from) else { return Ok(()) };
         let has_changed = self.on_machine(b, index, |it| Executor::new(it).merge_settings(theirs));
+        if matches!(has_changed, Some(Ok(_))) {
+            b.replays.settings_sent(from, index, self.now);
+        }
         if has_changed == Some(Ok(true)) { self.settings_applied(b, index) } else { Ok(()) }
     }
 
