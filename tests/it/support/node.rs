@@ -62,6 +62,8 @@ pub(crate) fn command_of(program: impl AsRef<OsStr>) -> Command {
         Command::new(program)
     };
     command.stdin(Stdio::null());
+    // No test needs the system's CAs, and parsing them takes most of the time of a start.
+    command.env("SSL_CERT_FILE", "/dev/null").env_remove("SSL_CERT_DIR");
     command
 }
 

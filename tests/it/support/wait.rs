@@ -14,6 +14,9 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 /// Time between two checks of a condition.
 const POLL: Duration = Duration::from_millis(20);
 
+/// The longest time between two checks of a long wait.
+const POLL_MAX: Duration = Duration::from_millis(100);
+
 /// [`LIMIT`] for a loop that does not poll.
 pub(crate) struct Deadline(Instant);
 
@@ -46,7 +49,9 @@ pub(crate) fn eventually_ok<T>(what: &str, mut check: impl FnMut() -> Result<T, 
             Ok(value) => return value,
             Err(reason) => assert!(!deadline.is_over(), "not within {LIMIT:?}: {what}: {reason}"),
         }
-        std::thread::sleep(POLL);
+        // Most checks are requests, and many tests wait for timers at the same time.
+        let waited = LIMIT - deadline.left();
+        std::thread::sleep((waited / 10).clamp(POLL, POLL_MAX));
     }
 }
 
