@@ -200,7 +200,9 @@ fn an_identity_is_renewed_six_times_a_minute_whoever_says_that_it_is_down_and_ho
 fn a_stream_brings_no_more_than_64_mib() {
     let mut cluster = cluster();
     let conn = accept(&mut cluster, 1, PEER);
-    let filler = Frame::Members { members: vec![], left: vec![(NodeId(9), 1); 31_000] };
+    // Large numbers take nine bytes each, so there are few to decode.
+    let left = vec![(NodeId(1 << 40), 1 << 40); 3_400];
+    let filler = Frame::Members { members: vec![], left };
     let filler = envelope(PEER, &encode(&filler));
     let mut bytes = 0;
     while frame_bytes(&mut cluster, conn, &filler) {
