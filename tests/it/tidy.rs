@@ -426,6 +426,7 @@ fn tests_do_not_depend_on_the_speed_of_the_machine() {
 }
 
 /// `.ci/run ignored` builds only the tests of the program, the node and the simulator's package.
+/// In other packages, `.ci/run` runs the ignored tests whose names begin with `long_run_`.
 #[test]
 fn every_ignored_test_is_run_by_a_script() {
     let is_run = |path: &str| {
@@ -437,10 +438,28 @@ fn every_ignored_test_is_run_by_a_script() {
     for source in sources() {
         for (index, line) in source.text.lines().enumerate() {
             let Some(rest) = line.trim_start().strip_prefix("#[ignore") else { continue };
-            if !is_run(&source.path) || !rest.starts_with(" = ") {
+            let function = source.text.lines().skip(index).find(|line| line.contains("fn "));
+            let is_long_run = function.is_some_and(|line| line.contains("fn long_run_"));
+            if !(is_run(&source.path) || is_long_run) || !rest.starts_with(" = ") {
                 broken.push(format!("{}:{}", source.path, index + 1));
             }
         }
     }
     assert_none(&broken, "an ignored test gives a reason, and is where `.ci/run` looks for it");
+}
+
+/// The other packages have `doctest = false`, so nothing would compile their examples.
+#[test]
+fn only_the_client_has_code_in_its_doc_comments() {
+    let mut broken = Vec::new();
+    for source in sources().iter().filter(|source| !source.path.starts_with("src/support/client")) {
+        let comments = source.text.lines().map(str::trim_start);
+        let comments = comments.filter_map(|it| it.strip_prefix("///").or(it.strip_prefix("//!")));
+        let fences = comments.filter_map(|comment| comment.trim_start().strip_prefix("```"));
+        // Every second fence ends a block.
+        if fences.step_by(2).any(|language| language != "text") {
+            broken.push(source.path.clone());
+        }
+    }
+    assert_none(&broken, "a block in a doc comment is `text`, or its package has doc-tests");
 }

@@ -11,7 +11,8 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 const KEYS: usize = 12;
 const REPLICAS: usize = 4;
 const STEPS: usize = 600;
-const SEEDS: u64 = 2000;
+const SHORT_RUN: u64 = 100;
+const LONG_RUN: u64 = 2000;
 /// Writes that fit one message.
 const OPS_MAX: usize = 3;
 
@@ -244,13 +245,19 @@ impl Model {
     }
 }
 
-fn first_caught(mutant: Mutant) -> Option<(u64, String)> {
-    (0..SEEDS).find_map(|seed| Some((seed, Model::new(seed, mutant).run().err()?)))
+fn first_caught(mutant: Mutant, seeds: u64) -> Option<(u64, String)> {
+    (0..seeds).find_map(|seed| Some((seed, Model::new(seed, mutant).run().err()?)))
 }
 
 #[test]
 fn no_order_loss_or_repetition_of_messages_makes_a_copy_wrong() {
-    assert_eq!(first_caught(Mutant::None), None);
+    assert_eq!(first_caught(Mutant::None, SHORT_RUN), None);
+}
+
+#[test]
+#[ignore = "a long run; .ci/run runs it"]
+fn long_run_of_the_right_rules() {
+    assert_eq!(first_caught(Mutant::None, LONG_RUN), None);
 }
 
 #[test]
@@ -265,8 +272,8 @@ fn every_wrong_rule_is_found() {
         Mutant::EpochReusedAtRestart,
         Mutant::SnapshotSwappedIn,
     ] {
-        let caught = first_caught(mutant);
+        let caught = first_caught(mutant, LONG_RUN);
         println!("{mutant:?}: {caught:?}");
-        assert!(caught.is_some(), "{mutant:?} passes {SEEDS} seeds");
+        assert!(caught.is_some(), "{mutant:?} passes {LONG_RUN} seeds");
     }
 }

@@ -350,9 +350,12 @@ impl History {
     }
 }
 
+const SHORT_RUN: u64 = 24;
+const LONG_RUN: u64 = 240;
+
 /// Runs `history` with each seed, and names the one that fails.
-fn with_seeds(history: fn(&mut History)) {
-    for seed in 0..240 {
+fn with_seeds(seeds: u64, history: fn(&mut History)) {
+    for seed in 0..seeds {
         let run = || history(&mut History::new(seed));
         assert!(std::panic::catch_unwind(run).is_ok(), "seed {seed}");
     }
@@ -360,38 +363,40 @@ fn with_seeds(history: fn(&mut History)) {
 
 #[test]
 fn another_node_goes_on_where_each_channel_was() {
-    with_seeds(|history| {
-        history.live(600);
-        while history.export() || !history.in_flight.is_empty() {
-            history.answer(true);
-        }
-        assert_eq!(history.topic.lock().unexported(), 0);
-        let is_paused = history.topic.lock().is_paused();
-        history.topic = topic(history.is_ordered, history.is_retained, settings(), history.now);
-        history.set_paused(is_paused);
-        history.add_chapters();
-        history.finish_all();
-    });
+    with_seeds(SHORT_RUN, export_all);
+}
+
+fn export_all(history: &mut History) {
+    history.live(600);
+    while history.export() || !history.in_flight.is_empty() {
+        history.answer(true);
+    }
+    assert_eq!(history.topic.lock().unexported(), 0);
+    let is_paused = history.topic.lock().is_paused();
+    history.topic = topic(history.is_ordered, history.is_retained, settings(), history.now);
+    history.set_paused(is_paused);
+    history.add_chapters();
+    history.finish_all();
 }
 
 #[test]
 fn a_replay_gets_each_retained_message_once_however_far_the_export_has_got() {
-    with_seeds(|history| {
-        if !history.is_retained {
-            return;
-        }
-        history.live(600);
-        let chapters = history.rng.random_range(1..50);
-        while history.chapters.len() < chapters
-            && (history.export() || !history.in_flight.is_empty())
-        {
-            history.answer(true);
-        }
-        history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
-        history.add_chapters();
-        history.finish_all();
-        history.replay();
-    });
+    with_seeds(SHORT_RUN, export_some_and_replay);
+}
+
+fn export_some_and_replay(history: &mut History) {
+    if !history.is_retained {
+        return;
+    }
+    history.live(600);
+    let chapters = history.rng.random_range(1..50);
+    while history.chapters.len() < chapters && (history.export() || !history.in_flight.is_empty()) {
+        history.answer(true);
+    }
+    history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
+    history.add_chapters();
+    history.finish_all();
+    history.replay();
 }
 
 #[test]
@@ -497,20 +502,20 @@ fn a_replay_that_goes_on_at_another_node_gets_such_a_message_once_too() {
 
 #[test]
 fn a_drain_that_ends_half_way_loses_and_reorders_nothing() {
-    with_seeds(|history| {
-        history.live(600);
-        let chapters = history.rng.random_range(1..5);
-        while history.chapters.len() < chapters
-            && (history.export() || !history.in_flight.is_empty())
-        {
-            history.answer(true);
-        }
-        history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
-        history.consume();
-        history.add_chapters();
-        history.live(100);
-        history.finish_all();
-    });
+    with_seeds(SHORT_RUN, export_some_and_go_on);
+}
+
+fn export_some_and_go_on(history: &mut History) {
+    history.live(600);
+    let chapters = history.rng.random_range(1..5);
+    while history.chapters.len() < chapters && (history.export() || !history.in_flight.is_empty()) {
+        history.answer(true);
+    }
+    history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
+    history.consume();
+    history.add_chapters();
+    history.live(100);
+    history.finish_all();
 }
 
 #[test]
@@ -670,4 +675,12 @@ fn the_planted_bug_of_exports_is_found() {
 
     let test = a_consumer_of_an_ordered_channel_does_not_hold_up_other_channels;
     assert!(std::panic::catch_unwind(|| plant(Some(Mutant::ExportPassesInFlight), test)).is_err());
+}
+
+#[test]
+#[ignore = "a long run; .ci/run runs it"]
+fn long_run_of_each_history() {
+    with_seeds(LONG_RUN, export_all);
+    with_seeds(LONG_RUN, export_some_and_replay);
+    with_seeds(LONG_RUN, export_some_and_go_on);
 }

@@ -624,7 +624,7 @@ fn a_refused_message_that_a_crash_brings_back_may_be_lost_in_a_power_failure() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
     fn no_message_is_lost_or_in_two_places_whatever_happens(steps in steps()) {
@@ -633,10 +633,30 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(10))]
 
     #[test]
     fn changes_on_the_disk_add_up_to_what_a_channel_holds(steps in small_steps()) {
+        run(steps);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(400))]
+
+    #[test]
+    #[ignore = "a long run; .ci/run runs it"]
+    fn long_run_of_any_steps(steps in steps()) {
+        run(steps);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    #[ignore = "a long run; .ci/run runs it"]
+    fn long_run_of_small_steps(steps in small_steps()) {
         run(steps);
     }
 }

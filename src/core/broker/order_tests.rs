@@ -334,10 +334,20 @@ fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_i
     assert_eq!([bench.pull(), bench.finish("a:2")], ["", "a:1"]);
 }
 
-/// Compaction moves requeued messages out of their files here, and crashes go back to a checkpoint.
 #[test]
 fn no_key_skips_a_message_or_has_two_in_flight() {
-    for seed in 0..60 {
+    check_order_of_keys(8);
+}
+
+#[test]
+#[ignore = "a long run; .ci/run runs it"]
+fn long_run_of_keys() {
+    check_order_of_keys(60);
+}
+
+/// Compaction moves requeued messages out of their files here, and crashes go back to a checkpoint.
+fn check_order_of_keys(seeds: u64) {
+    for seed in 0..seeds {
         let mut rng = SmallRng::seed_from_u64(seed);
         let limits = OrderLimits { channel_max: rng.random_range(2..40), ..OrderLimits::default() };
         let mut bench = Bench::with(IN_ORDER, limits);
@@ -470,11 +480,21 @@ fn keys_that_are_still_right_stay_side_by_side_after_a_crash() {
     assert_eq!(bench.pull(), "[1] a:named [2] b:named");
 }
 
-/// A message is `[a, b, number]`, and the pointer changes between its first two fields and none.
 #[test]
 fn no_message_passes_one_that_was_published_under_another_pointer() {
+    check_order_with_changing_pointers(8);
+}
+
+#[test]
+#[ignore = "a long run; .ci/run runs it"]
+fn long_run_of_changing_pointers() {
+    check_order_with_changing_pointers(60);
+}
+
+/// A message is `[a, b, number]`, and the pointer changes between its first two fields and none.
+fn check_order_with_changing_pointers(seeds: u64) {
     let fields = |body: &str| serde_json::from_str::<[usize; 3]>(body).unwrap();
-    for seed in 0..60 {
+    for seed in 0..seeds {
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut bench = Bench::new(IN_ORDER);
         let mut in_flight = Vec::<String>::new();

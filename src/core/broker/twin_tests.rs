@@ -2,7 +2,7 @@
 //! compacted or are forgotten (rule T2). Each history runs on twins, of which one is replicated. In
 //! the end that one fails over to another node, which must have the same messages.
 //!
-//! `GRAPEVINE_TWIN_HISTORIES` sets the number of histories of each kind.
+//! `GRAPEVINE_TWIN_HISTORIES` sets the number of histories of each kind in the long run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,8 @@ mod cases;
 mod damage;
 mod node;
 
-const HISTORIES: u64 = 250;
+const SHORT_RUN: u64 = 25;
+const LONG_RUN: u64 = 250;
 
 const CHANNELS: [&str; 3] = ["c", "d", "e#ephemeral"];
 
@@ -307,10 +308,8 @@ fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
 }
 
 /// Fails with the shortest history that still shows a difference.
-#[expect(clippy::disallowed_methods, reason = "a test may be told how long to run")]
-fn compare(kind: Kind) {
-    let histories = std::env::var("GRAPEVINE_TWIN_HISTORIES").ok().and_then(|it| it.parse().ok());
-    for seed in 0..histories.unwrap_or(HISTORIES) {
+fn compare(kind: Kind, histories: u64) {
+    for seed in 0..histories {
         let rng = &mut SmallRng::seed_from_u64(seed);
         let mut steps = Vec::from_iter((0..rng.random_range(20..200)).map(|_| step(kind, rng)));
         let Some(mut found) = difference(kind, &steps) else { continue };
@@ -328,22 +327,32 @@ fn compare(kind: Kind) {
 
 #[test]
 fn replication_changes_nothing_that_clients_see() {
-    compare(Kind::Restarts);
+    compare(Kind::Restarts, SHORT_RUN);
 }
 
 #[test]
 fn compaction_changes_nothing_but_the_order() {
-    compare(Kind::Compaction);
+    compare(Kind::Compaction, SHORT_RUN);
 }
 
 #[test]
 fn limits_drop_the_same_messages() {
-    compare(Kind::Limits);
+    compare(Kind::Limits, SHORT_RUN);
 }
 
 #[test]
 fn replays_bring_the_same_messages() {
-    compare(Kind::Replays);
+    compare(Kind::Replays, SHORT_RUN);
+}
+
+#[test]
+#[ignore = "a long run; .ci/run runs it"]
+#[expect(clippy::disallowed_methods, reason = "a test may be told how long to run")]
+fn long_run_of_each_kind() {
+    let histories = std::env::var("GRAPEVINE_TWIN_HISTORIES").ok().and_then(|it| it.parse().ok());
+    for kind in [Kind::Restarts, Kind::Compaction, Kind::Limits, Kind::Replays] {
+        compare(kind, histories.unwrap_or(LONG_RUN));
+    }
 }
 
 #[cfg(feature = "mutants")]
@@ -356,8 +365,8 @@ fn each_planted_bug_is_found() {
         cases::a_deletion_spares_records_that_this_node_never_had,
         cases::two_messages_with_one_id_come_one_after_the_other,
         cases::a_compacted_message_is_finished_only_when_it_has_its_replicas,
-        replication_changes_nothing_that_clients_see,
-        compaction_changes_nothing_but_the_order,
+        || compare(Kind::Restarts, LONG_RUN),
+        || compare(Kind::Compaction, LONG_RUN),
     ];
     let is_missed = |&mutant: &Mutant| {
         tests.iter().all(|test| std::panic::catch_unwind(|| plant(Some(mutant), test)).is_ok())

@@ -1,7 +1,7 @@
 //! The pages for a hundred nodes with a thousand topics each. This process answers for all nodes.
 //!
 //! With `GRAPEVINE_TEST_ADMIN=$PWD/target/release/grapevine` the test measures a release build.
-//! `cargo test --test it a_hundred -- --nocapture` shows the results.
+//! `cargo test --test it a_hundred -- --ignored --nocapture` shows the results.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::symlink;
@@ -90,6 +90,7 @@ fn measure(admin: &Stock, node: &str, limit: Cost, tries: usize, is_whole: bool)
 }
 
 #[test]
+#[ignore = "a long run; .ci/run runs it"]
 fn a_hundred_nodes_with_a_thousand_topics_make_quick_pages() {
     let nodes = Nodes::start(NODES);
     let link = tempfile::tempdir().expect("temporary folder");

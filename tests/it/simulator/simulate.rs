@@ -54,6 +54,7 @@ fn a_scenario_runs_and_is_told_in_a_table_and_a_sentence() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_failure_is_three_lines_that_can_be_used() {
     let dir = TempDir::new().unwrap();
     let outcome = failing(dir.path());
@@ -132,6 +133,7 @@ fn words_that_did_not_get_out_are_no_success() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_case_is_replayed_bit_for_bit_and_looked_into() {
     let dir = TempDir::new().unwrap();
     failing(dir.path());
@@ -327,9 +329,12 @@ fn the_simulator_tests_itself() {
     let outcome = simulate(dir.path(), &["selftest", "--seeds", "4"]);
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
     assert_eq!(outcome.stdout.matches("ok   ").count(), 5, "{outcome:?}");
+    let test = json(&simulate(dir.path(), &["selftest", "--seeds", "3", "--json"]));
+    assert_eq!(test["verdict"], "pass", "{test}");
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_run_is_drawn_in_every_format_there_is() {
     let dir = TempDir::new().unwrap();
     for (format, file, begins) in [
@@ -425,8 +430,6 @@ fn what_is_for_people_is_there_for_machines_too() {
     assert!(list["scenarios"].as_array().is_some_and(|all| all.len() >= 4), "{list}");
     let rule = json(&simulate(dir.path(), &["explain", "p1", "--json"]));
     assert_eq!(rule["name"], "convergence");
-    let test = json(&simulate(dir.path(), &["selftest", "--seeds", "3", "--json"]));
-    assert_eq!(test["verdict"], "pass", "{test}");
     let bench = ["bench", "--only", "five", "--time", "200ms", "--json"];
     let bench = json(&simulate(dir.path(), &bench));
     assert!(bench["readings"][0]["value"].as_f64().is_some_and(|rate| rate > 0.0), "{bench}");
