@@ -22,7 +22,7 @@ use crate::events::Output;
 use crate::frame::{Frame, Payload};
 
 /// Most bytes of one topic from one node that wait for a hanging write. With more, that node's
-/// whole stream waits. Release 0.2.0 limits only its stream, and not each chapter.
+/// whole stream waits.
 const BLOCKED_BYTES_MAX: usize = 8 * BYTES_UNDER_WAY_MAX;
 
 /// Stands for the number of a frame that waits with its topic. No node has processed it.

@@ -116,7 +116,8 @@ impl Replicator {
             return;
         }
         let timeout = self.failover_timeout(now, chapter, keeps_crashing);
-        if self.replicas[chapter].note_primary_gone(now) >= timeout {
+        let gone_for = self.replicas[chapter].note_primary_gone(now);
+        if gone_for >= timeout {
             let has_taken_over = self.take_over(now, chapter);
             self.metrics.failovers += u64::from(has_taken_over && term.primary != self.me);
         }
@@ -317,7 +318,8 @@ pub(super) const fn rank(seed: u64, node: NodeId) -> u64 {
     mix(mix(seed) ^ node.0)
 }
 
-/// The same for all chapters of one topic and writer, so that one node delivers them, in order.
+/// The seed for a chapter's [`rank`]s. All chapters of one topic and writer share it, so that one
+/// node delivers them, in order.
 pub(super) fn writer_seed(chapter: &Chapter) -> u64 {
     mix(chapter.writer.0) ^ hash_of(&chapter.topic)
 }

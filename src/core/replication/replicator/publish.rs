@@ -256,8 +256,9 @@ impl Replicator {
         }
     }
 
-    /// The same for nodes to which the records cannot even be sent, because they have not confirmed
-    /// those of other chapters. If these are finished, no publisher of theirs notices the silence.
+    /// Notes the silent nodes to which a chapter's records cannot even be sent, because they have
+    /// not confirmed those of other chapters. If these are finished, no publisher of theirs notices
+    /// the silence.
     fn note_stalled_streams(&mut self, now: Moment, chapter: &Chapter) {
         let timeout = self.config.replication_timeout;
         let replica = &self.replicas[chapter];

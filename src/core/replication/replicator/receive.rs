@@ -11,7 +11,7 @@ use grapevine_storage::{Fingerprint, Position, RECORD_HEADER_BYTES, Span};
 
 use super::Replicator;
 use super::home::{DedupIds, decode_retries};
-use super::replica::{Admission, Replica, Role};
+use super::replica::{Admission, FinishedMark, Replica, Role};
 use super::replicate::SPAN_BYTES_MAX;
 use super::stream::{Run, Stream};
 use crate::chapter::{Chapter, ChapterState};
@@ -41,7 +41,7 @@ pub(crate) struct FrameSender {
 pub(crate) struct Status {
     pub(crate) kind: StatusKind,
     pub(crate) end: Position,
-    pub(crate) finished_mark: u64,
+    pub(crate) finished: FinishedMark,
 }
 
 impl Replicator {
@@ -89,12 +89,14 @@ impl Replicator {
         let chapter = chapter.chapter()?;
         self.active.insert(&chapter);
         self.homes.mark_if_unsettled(&chapter.topic);
+
         self.stream_of_frame(from).read += 1;
         self.count_as_processed(from);
         let stream = self.stream_of_frame(from);
         stream.asked_since = None;
         stream.silent_topics.remove(&chapter.topic);
         stream.peer_processed = stream.peer_processed.max(seen);
+
         if stream.run.is_some() && !matches!(payload, Payload::More { .. }) {
             return Err(FrameError::OutOfSequence);
         }
@@ -103,6 +105,7 @@ impl Replicator {
             Some(_) => return Err(FrameError::OutOfSequence),
             None => None,
         };
+
         match Notice::decode(&chapter) {
             Some(Notice::Greeting { revision }) => {
                 return self.receive_greeting(now, from, revision, &payload);
@@ -113,6 +116,7 @@ impl Replicator {
             }
             None => {}
         }
+
         self.note_name(&chapter);
         if updates.is_some()
             && let Some(replica) = self.replicas.get_mut(&chapter)
@@ -147,7 +151,7 @@ impl Replicator {
         Ok(())
     }
 
-    /// `updates`: the state that earlier frames have brought for this one.
+    /// Handles the content of a frame. `updates`: the state that earlier frames have brought.
     fn handle_payload(
         &mut self,
         now: Moment,
@@ -183,7 +187,10 @@ impl Replicator {
                 self.receive_piece(now, sender, run.ok_or(FrameError::OutOfSequence)?, bytes)?;
             }
             Payload::Status { kind, end, finished_mark } => {
-                let status = Status { kind, end: end.into(), finished_mark };
+                let finished = finished_mark
+                    .checked_sub(1)
+                    .map_or(FinishedMark::NotReported, FinishedMark::Below);
+                let status = Status { kind, end: end.into(), finished };
                 self.receive_status(now, sender, &chapter, updates, status);
             }
             Payload::NoReplica => self.receive_no_replica(now, sender, &chapter),
@@ -500,13 +507,12 @@ impl Replicator {
             if is_mine {
                 self.replicas[chapter].note_handed_over();
                 self.save(chapter, false); // see `hand_over_to`
-            } else if !was_secondary {
-                // After a crash, the next process would take itself for the last primary.
-                self.save(chapter, false);
-            }
-            if is_mine {
                 self.become_candidate(now, chapter);
             } else {
+                // After a crash, the next process would take itself for the last primary.
+                if !was_secondary {
+                    self.save(chapter, false);
+                }
                 self.become_secondary(now, chapter);
             }
             self.homes.mark(&chapter.topic);
@@ -522,7 +528,8 @@ impl Replicator {
     }
 
     fn receive_no_replica(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter) {
-        if self.replicas[chapter].note_no_replica(now, sender) {
+        let is_forgotten = self.replicas[chapter].note_no_replica(now, sender);
+        if is_forgotten {
             return self.remove(chapter);
         }
         self.replicate(now, chapter, sender.from);

@@ -40,6 +40,7 @@ pub(crate) use self::divergence::Comparison;
 use self::divergence::DivergenceCheck;
 use self::hole::Hole;
 pub(crate) use self::hole::{RETRY_AFTER, SalvageKind};
+pub(crate) use self::peers::FinishedMark;
 use self::peers::Peer;
 pub use self::role::Role;
 use self::role::RoleState;

@@ -13,6 +13,16 @@ use crate::replicator::home::Target;
 use crate::replicator::receive::{FrameSender, Status};
 use crate::replicator::replicate::BYTES_UNDER_WAY_MAX;
 
+/// Which records another node does not need, even after a crash.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) enum FinishedMark {
+    #[default]
+    NotReported,
+    /// The node has saved that all records below this one are finished.
+    Below(u64),
+    NoReplica,
+}
+
 /// What another node has reported about its replica, and what was sent to it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
@@ -20,8 +30,7 @@ pub(super) struct Peer {
     has: Option<Position>,
     /// Records below this position were sent.
     sent: Position,
-    /// 1 + the end up to which the node needs no records, even after a crash. 0: not reported.
-    finished_mark: u64,
+    finished: FinishedMark,
     /// Number of the last frame that may have changed what the node needs: records, or a request. 0
     /// once the node has processed it.
     pending_frame: u64,
@@ -69,7 +78,7 @@ impl Peer {
 
     /// Notes that the node has sent records up to `end`. It must not get them back.
     pub(super) fn note_records(&mut self, seen: u64, end: Position) {
-        self.note_finished_mark(seen, 0);
+        self.note_finished(seen, FinishedMark::NotReported);
         if let Some(has) = &mut self.has {
             *has = end.max(*has);
             self.sent = self.sent.max(end);
@@ -119,13 +128,13 @@ impl Peer {
 
     /// Notes up to where the node needs nothing. This counts only if the node has processed all
     /// records that were sent to it.
-    fn note_finished_mark(&mut self, seen: u64, finished_mark: u64) {
+    fn note_finished(&mut self, seen: u64, finished: FinishedMark) {
         let is_after = seen >= self.pending_frame || mutant!(AcceptsStaleAnswer);
         if is_after {
-            self.finished_mark = finished_mark;
+            self.finished = finished;
             self.pending_frame = 0;
         } else {
-            self.finished_mark = 0;
+            self.finished = FinishedMark::NotReported;
         }
     }
 }
@@ -137,9 +146,9 @@ impl Replica {
     }
 
     pub(crate) fn note_status(&mut self, now: Moment, sender: FrameSender, status: Status) {
-        let Status { kind, end, finished_mark } = status;
+        let Status { kind, end, finished } = status;
         let peer = self.peer(sender.from);
-        peer.note_finished_mark(sender.seen, finished_mark);
+        peer.note_finished(sender.seen, finished);
         peer.ends_at(end, now);
         match kind {
             StatusKind::Keep => peer.is_dropping = false,
@@ -147,7 +156,7 @@ impl Replica {
             StatusKind::Update | StatusKind::Ask | StatusKind::Drop => {}
         }
         self.note_remote_end(end.seq);
-        if finished_mark == 0 {
+        if finished == FinishedMark::NotReported {
             self.forget_second_question();
         }
     }
@@ -156,7 +165,7 @@ impl Replica {
     /// Returns whether this replica must go too, because its primary has forgotten the chapter.
     pub(crate) fn note_no_replica(&mut self, now: Moment, sender: FrameSender) -> bool {
         let peer = self.peer(sender.from);
-        peer.note_finished_mark(sender.seen, u64::MAX);
+        peer.note_finished(sender.seen, FinishedMark::NoReplica);
         peer.ends_at(Position::default(), now);
         peer.is_dropping = false;
         peer.is_compared = false;
@@ -173,7 +182,7 @@ impl Replica {
         // The node has processed all records that it was sent, and has not stored them: earlier
         // ones are damaged here, or its disk fails.
         peer.has_refused = sender.seen >= peer.pending_frame && end.seq < peer.sent.seq;
-        peer.note_finished_mark(sender.seen, 0);
+        peer.note_finished(sender.seen, FinishedMark::NotReported);
         peer.ends_at(end, now);
         peer.late_since = if is_behind { peer.late_since.or(Some(now)) } else { None };
         self.forget_second_question();
@@ -204,7 +213,7 @@ impl Replica {
     pub(crate) fn await_answer(&mut self, node: NodeId, frame: u64) {
         let peer = self.peer(node);
         peer.pending_frame = frame;
-        peer.finished_mark = 0;
+        peer.finished = FinishedMark::NotReported;
     }
 
     /// Lets each node that has yet to answer wait for another frame, because the frames of this
@@ -220,7 +229,7 @@ impl Replica {
         }
     }
 
-    /// Each node with the number of the last such frame, or 0 once it has answered.
+    /// Each node with the number of the last frame that it must answer, or 0 once it has.
     pub(crate) fn pending_frames(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.peers.iter().map(|(&node, peer)| (node, peer.pending_frame))
     }
@@ -232,7 +241,8 @@ impl Replica {
         }
         let mut nodes = Vec::new();
         for (&node, peer) in &mut self.peers {
-            if std::mem::take(&mut peer.awaits_end) {
+            if peer.awaits_end {
+                peer.awaits_end = false;
                 nodes.push(node);
             }
         }
@@ -368,19 +378,24 @@ impl Replica {
 
     /// Whether `node` has reported that it needs none of this replica's records.
     pub(crate) fn is_finished_at(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.finished_mark > self.end.seq)
+        self.peers.get(&node).is_some_and(|peer| match peer.finished {
+            FinishedMark::NotReported => false,
+            FinishedMark::Below(end) => end >= self.end.seq,
+            FinishedMark::NoReplica => true,
+        })
     }
 
     /// Whether `node` has reported that the chapter has ended and is finished there.
     pub(crate) fn is_over_at(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.finished_mark > 0)
+        self.peers.get(&node).is_some_and(|peer| peer.finished != FinishedMark::NotReported)
     }
 
     /// The nodes with a replica whose file shows the whole chapter as finished.
     pub(crate) fn saved_as_finished_at(&self) -> impl Iterator<Item = NodeId> {
-        let marks = self.last().saturating_add(1)..u64::MAX;
-        let saved = self.peers.iter().filter(move |(_, it)| marks.contains(&it.finished_mark));
-        saved.map(|(&node, _)| node)
+        let last = self.last();
+        let has_saved =
+            move |peer: &Peer| matches!(peer.finished, FinishedMark::Below(end) if end >= last);
+        self.peers.iter().filter(move |(_, peer)| has_saved(peer)).map(|(&node, _)| node)
     }
 
     /// The nodes that have records although they are no in-sync replicas, and have yet to be told.
@@ -397,7 +412,7 @@ impl Replica {
         self.peer(node).is_dropping = true;
     }
 
-    /// Whether `node` was told so, and has not answered.
+    /// Whether `node` was told to drop its replica, and has not answered.
     pub(crate) fn is_dropped_at(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.is_dropping)
     }
@@ -500,7 +515,7 @@ impl Replica {
         Some(from)
     }
 
-    /// Notes the end of that read. Returns whether `to` still needs its records: they may be
+    /// Notes the end of a read for `to`. Returns whether `to` still needs its records: they may be
     /// finished by now, or the stream may be another one.
     pub(crate) fn end_read(&mut self, to: NodeId, from: Position) -> bool {
         let peer = self.peers.get_mut(&to);
@@ -538,7 +553,8 @@ impl Replica {
         }
         let mut nodes = Vec::new();
         for (&node, peer) in &mut self.peers {
-            if peer.has_records() && !std::mem::replace(&mut peer.knows_attempts, true) {
+            if peer.has_records() && !peer.knows_attempts {
+                peer.knows_attempts = true;
                 nodes.push(node);
             }
         }
