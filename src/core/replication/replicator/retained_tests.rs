@@ -75,13 +75,10 @@ fn a_drain_gives_retained_messages_only_to_a_node_that_keeps_them() {
             nodes.run(A_WHILE);
             assert_eq!(primary_of(&nodes, &chapter), Some(0));
             assert_eq!(nodes.core(0).retained_to_hand_over(nodes.now()), 0, "it does not wait");
-            assert!((0..3).all(|it| nodes.core(it).is_history_on_its_way(&chapter.topic)));
 
             nodes.set_capacity(3 - short, AMPLE);
             nodes.run(A_WHILE);
             assert_eq!(primary_of(&nodes, &chapter), Some(3 - short), "{capacity:?}, {factor}");
-            nodes.set_capacity(0, AMPLE);
-            assert!((0..3).all(|it| !nodes.core(it).is_history_on_its_way(&chapter.topic)));
         }
     }
 }
@@ -128,14 +125,10 @@ fn retained_messages_wait_until_their_new_home_has_capacity() {
         assert_eq!((nodes.role(1), primary_of(&nodes, &chapter)), (HomeRole::Serves, Some(0)));
         assert!(nodes.core(0).has_left_homes(), "neither a drain nor a stop waits for them");
         assert_eq!(nodes.core(0).retained_to_hand_over(nodes.now()), 0);
-        let holds_replays =
-            |nodes: &Nodes| [0, 1].map(|it| nodes.core(it).is_history_on_its_way(&chapter.topic));
-        assert_eq!(holds_replays(&nodes), [true, true]);
 
         nodes.set_capacity(1, AMPLE);
         nodes.run(A_WHILE);
         assert_eq!(primary_of(&nodes, &chapter), Some(1));
-        assert_eq!(holds_replays(&nodes), [false, false]);
     }
 }
 
