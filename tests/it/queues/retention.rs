@@ -127,10 +127,11 @@ fn a_replay_gets_the_messages_of_a_node_that_has_just_gone_silent() {
     wait_for_replica(heir, 0);
     cluster.wait_until_agreed();
 
+    // This consumer is idle when the messages arrive, and must be woken for them.
+    let mut consumer = heir.consumer("t", "c", 1);
     silent.freeze();
     heir.post_ok("/cluster/seek?topic=t&channel=c&to=oldest", b"");
-    heir.wait_for_stat("t", "c", "depth", 3);
-    assert_delivers(heir, &ALL);
+    assert_eq!(ALL.map(|_| consumer.take()), ALL);
 }
 
 #[test]

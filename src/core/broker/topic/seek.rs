@@ -278,6 +278,7 @@ impl<D: Disk> Topic<D> {
                 // Consumers are at work on the rest of the replay, and must not get that twice.
                 channel.withdraw(|pending| !keeps(pending), wakes);
                 channel.note_compacted_ids();
+                channel.wake_for(channel.waiting(), wakes);
             }
         }
         channel.forget_last_replayed();
