@@ -309,37 +309,22 @@ fn what_ships_passes_with_more_seeds_than_one() {
 
 #[test]
 #[ignore = "slow without optimisation; .ci/run runs it"]
-fn seeds_with_brokers_that_once_broke_a_rule_pass() {
-    let once_broken: [(&str, &[u64]); 15] = [
-        // A compaction in a partition; a repeat that is stored late; a move that is given up.
+fn seeds_with_rare_faults_of_brokers_pass() {
+    // A swarm needs thousands of seeds to meet these cases. A change of frames or timers gives a
+    // seed another course, so prefer a planted bug or a coverage point to a new one.
+    let rare: [(&str, &[u64]); 6] = [
+        // A compaction in a partition; a move that is given up.
         ("homes", &[0x2a51_bf75, 0x2a51_c48a, 0x2a51_c90a]),
-        // A message that waits behind the slow key of another writer.
-        ("bad-disks", &[0x2a51_c180]),
-        // The depth after a power cut has destroyed deferred publishes before their sync.
-        ("order", &[0x29b9_39c1]),
-        // Messages that are finished elsewhere during a compaction, which is then aborted.
-        ("copies", &[0x29b9_2802, 0x29b9_29f1, 0x29b9_2bce]),
-        ("bad-disks", &[0x15, 0x41, 0xf6, 0x10e, 0x11f]),
         // Order after a power cut, a handover and a repair; attempts behind damage.
-        ("bad-disks", &[0x2fa, 0xc83, 0xd0a, 0x131c, 0x132e, 0x21c9]),
+        ("bad-disks", &[0xf6, 0x10e, 0x11f, 0x2fa, 0xc83, 0xd0a, 0x131c, 0x132e]),
         // Records that were set aside, and writers that go back to a snapshot.
         ("bad-disks", &[0xc01, 0x1046, 0x696, 0xbce, 0x1239, 0x1976]),
         ("bad-disks", &[0x2000, 0x2cec, 0x3042, 0x3b71, 0x44c5]),
-        ("handovers", &[0x1d, 0x56, 0x65, 0xa1, 0x117, 0x184]),
-        // Order across two chapters; a storm of questions; homes that move or warn without cause.
-        ("homes", &[0x2c, 0x42, 0x11f, 0xe2, 0xe1, 0x13, 0x426]),
-        // Stalls of a home that is alone; last homes that crash before they have handed over.
-        ("homes", &[0xac, 0x244, 0x17d, 0x27c]),
-        // Ids before their records; homes that fail to warn, or warn of a node that has left.
-        ("homes", &[0x2eba, 0x1243, 0x126f, 0x42c9, 0x14df, 0x2d0b, 0x3170]),
-        // Deletions that a restarted node has missed.
-        ("settings", &[0x10f9, 0x252f]),
-        // The backlog of a paused topic at a node that learns late of its deletion.
-        ("settings", &[0x3067, 0x3c77]),
-        // Records that come back after a power failure, when their topic is deleted.
-        ("settings", &[0x1d60]),
+        ("handovers", &[0x65, 0xa1, 0x117, 0x184]),
+        // Deletions that a restarted node has missed, and records that return after a deletion.
+        ("settings", &[0x10f9, 0x252f, 0x1d60, 0x460a]),
     ];
-    for (name, seeds) in once_broken {
+    for (name, seeds) in rare {
         let builtin = builtin::list().iter().find(|it| it.name == name).expect("a scenario");
         let scenario = Scenario::parse(builtin.text, name).expect("a scenario");
         for &seed in seeds {

@@ -251,6 +251,14 @@ mutants! {
         "emptying and deleting leave the messages in replicas whose primary is away",
     C38 NewQueueIgnoresPause Settings
         "a queue that a node gets during a pause of the cluster begins unpaused",
+    C39 StoppingNodeTakesOver Handovers
+        "a node that stops takes a chapter from a primary that is well",
+    C40 TakesNewDrainingNodeForGone Handovers
+        "a node that drains right after its start is taken for gone",
+    C41 DrainScattersOrderedChapters Handovers
+        "a drain gives the chapters of an ordered topic without replicas to different nodes",
+    C42 DrainOverlooksMixedChapters Handovers
+        "a drain does not wait for the retained messages of a chapter that has unfinished ones",
 
     K01 PauseKeepsLogOpen Parts
         "a pause does not end the open chapter",

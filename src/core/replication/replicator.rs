@@ -412,7 +412,9 @@ impl Replicator {
         let is_silent = |stream: &Stream| {
             stream.asked_since.is_some_and(|since| now.since(since) >= self.config.silence_max)
         };
-        let has_left = |node| self.liveness.is_down(node) && !self.nodes.status(node).is_expected();
+        // The last list of members may be older than the start of a node.
+        let is_down = |node| self.liveness.is_down(node) || mutant!(TakesNewDrainingNodeForGone);
+        let has_left = |node| is_down(node) && !self.nodes.status(node).is_expected();
         let unlisted = self.streams.iter().filter(|(node, _)| !self.liveness.is_member(**node));
         let silent = unlisted.filter(|(node, stream)| is_silent(stream) || has_left(**node));
         let silent = silent.map(|(&node, _)| node);

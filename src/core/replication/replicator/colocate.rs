@@ -5,6 +5,7 @@
 //! later chapters follow the replicas of the oldest one, which usually has most of the backlog.
 
 use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
@@ -51,6 +52,7 @@ impl Replicator {
         };
         let healthy = oldest.in_sync().iter().copied().filter(is_healthy);
         // A drain copies even chapters without replicas, and one node must get them all.
+        mutant!(DrainScattersOrderedChapters && factor == 1, return Vec::new());
         let is_handed_over =
             self.leaving == Leaving::Drains && !self.homes.has_home(&chapter.topic);
         let count = factor.saturating_sub(1).max(usize::from(is_handed_over));

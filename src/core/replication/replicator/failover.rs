@@ -112,7 +112,8 @@ impl Replicator {
             return self.ask(now, chapter, &asked);
         }
         // A node that stops delivers nothing more, and loses sight of primaries that are well.
-        if self.leaving == Leaving::Stops && term.primary != self.me {
+        let stops = self.leaving == Leaving::Stops && !mutant!(StoppingNodeTakesOver);
+        if stops && term.primary != self.me {
             return;
         }
         let timeout = self.failover_timeout(now, chapter, keeps_crashing);

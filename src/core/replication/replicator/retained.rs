@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
@@ -132,6 +133,7 @@ impl Replicator {
     /// of the nodes that stay have them. It waits for no node that is short of space.
     pub fn retained_to_hand_over(&self, now: Moment) -> u64 {
         let left = |(chapter, replica): (&Chapter, &Replica)| {
+            mutant!(DrainOverlooksMixedChapters && !replica.is_only_retained(), return 0);
             let moves = replica.is_primary() && !self.homes.has_home(&chapter.topic);
             if !replica.is_needed() || !replica.state().is_retained() {
                 return 0;
