@@ -65,4 +65,4 @@ jobs:
       # The rest of tests/it relies on /proc, namespaces and LD_PRELOAD.
       - name: Tests with real processes
         if: ${{ !cancelled() }}
-        run: "cargo test --locked --package grapevine --test it -- demo:: formats::"
+        run: "cargo test --locked --package grapevine --test it -- the_demo_ formats::"

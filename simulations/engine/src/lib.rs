@@ -21,7 +21,7 @@
 //! # What always holds
 //!
 //! - The same plan gives the same run, in any process: `grapevine simulate selftest` and
-//!   `tests/it/simulate.rs`.
+//!   `tests/it/simulator/simulate.rs`.
 //! - The plan of each scenario file and seed stays the same: `simulations/tests/it/plans.rs`.
 //! - The rules find every planted bug, and pass the same seed without it: `.ci/run bugs` and
 //!   `.ci/nightly --parts mutants`.

@@ -153,6 +153,7 @@ fn plan(text: &str) -> Plan {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn what_does_not_say_when_it_is_over_happens_and_counts_as_half_a_minute() {
     for action in [
         "crash = { node = 1 }",

@@ -117,6 +117,7 @@ fn publishers_wait_for_the_node_that_is_the_real_home() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn messages_of_a_lost_node_do_not_wait_until_another_node_has_no_backlog() {
     let mut cluster = cluster(2, Durability::Kernel);
     cluster.topics[0].replicas[3..].fill(1);
@@ -181,6 +182,7 @@ fn each_topic_follows_its_own_policies() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn what_a_policy_drops_afterwards_hides_no_loss() {
     let mut cluster = cluster(1, Durability::Kernel);
     cluster.policies =
@@ -303,6 +305,7 @@ fn pair() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_node_is_cut_off_also_in_a_cluster_without_zones() {
     let cut = figures(&pair(), "cut-node-n2");
     assert_eq!((cut.lost, cut.never_acknowledged), (0, 0));
@@ -310,6 +313,7 @@ fn a_node_is_cut_off_also_in_a_cluster_without_zones() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn the_page_says_that_publishers_never_recover_and_leaves_gossip_out() {
     let rehearsal = rehearsal(&pair(), "lose-node-n2");
     let mut recording = crate::render::Recording::new(&rehearsal.plan);

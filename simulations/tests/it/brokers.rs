@@ -160,6 +160,7 @@ fn each_planted_bug_breaks_its_rule() {
 
 /// In this run a restarted node keeps a finished part for replays, and gets more records.
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_finished_chapter_that_grows_again_brings_nothing_that_is_finished() {
     let scenario = builtin::find("copies").expect("it is built in");
     assert_eq!(execute(&scenario.plan(0x905), None).violation, None);

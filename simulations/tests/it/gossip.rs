@@ -91,6 +91,7 @@ fn two_halves_agree_soon_after_a_long_partition() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn an_isolated_node_comes_back() {
     for seed in 0..20 {
         let mut plan = calm(3, 40, seed);
@@ -101,6 +102,7 @@ fn an_isolated_node_comes_back() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_cluster_that_was_killed_whole_is_whole_again_after_its_restart() {
     for seed in 0..20 {
         let mut plan = calm(5, 20, seed);

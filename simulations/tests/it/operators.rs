@@ -84,6 +84,7 @@ fn mistakes_in_names_and_topics_are_explained() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn replicas_return_to_the_other_zone_when_it_is_back() {
     let faults = r#"
 [[fault]]
@@ -103,6 +104,7 @@ crash = { node = "a", disk = "destroyed" }
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn a_backlog_gets_its_replica_in_the_other_zone_back() {
     let faults = r#"
 [[fault]]

@@ -90,6 +90,7 @@ fn removing_a_fault_leaves_the_randomness_of_other_links_as_it_was() {
 }
 
 #[test]
+#[ignore = "slow without optimisation; .ci/run runs it"]
 fn two_halves_know_each_other_again_soon_after_the_partition_heals() {
     for seed in 0..10 {
         let mut plan = calm(6, seed);

@@ -75,16 +75,16 @@
 //! (`simulations/engine/src/broker/replication.rs`).
 //!
 //! - A message with replicas is lost only if all its replicas are unreadable (R1 to R14):
-//!   `no_rule_of_replication_is_broken_whatever_happens`, `tests/it/replication.rs`, `grapevine
-//!   simulate swarm copies bad-disks`, files 31 to 35, 42 and 43 in `simulations/scenarios`, and
-//!   `tests/chaos/damage`.
+//!   `no_rule_of_replication_is_broken_whatever_happens`, `tests/it/replication/replicas.rs`,
+//!   `grapevine simulate swarm copies bad-disks`, files 31 to 35, 42 and 43 in
+//!   `simulations/scenarios`, and `tests/chaos/damage`.
 //! - After each procedure of the manual, any one machine may be lost (R12 and R13): `grapevine
-//!   simulate swarm procedures`, `tests/chaos/run` and `tests/it/removal.rs`.
+//!   simulate swarm procedures`, `tests/chaos/run` and `tests/it/replication/removal.rs`.
 //! - A handover keeps order, attempts and delays: `grapevine simulate swarm handovers` and
 //!   `tests/chaos/run`.
 //! - For a topic with a home, ordering and deduplication hold across the cluster, or a warning says
-//!   what they do not cover (H1 to H7): `grapevine simulate swarm homes`, `tests/it/homes.rs` and
-//!   `tests/chaos/one-queue`.
+//!   what they do not cover (H1 to H7): `grapevine simulate swarm homes`,
+//!   `tests/it/replication/homes.rs` and `tests/chaos/one-queue`.
 //! - A publish does not pay for idle topics: `replicator/idle_tests.rs`.
 
 mod absences;

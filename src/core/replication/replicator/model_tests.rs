@@ -26,7 +26,9 @@ use grapevine_hooks::mutant::{Mutant, plant};
 
 use self::world::World;
 
-/// Number of runs in a normal test.
+/// Number of seeds in `cargo test`.
+const SHORT_RUN: u64 = 30;
+/// Number of seeds in the long run, and for each planted bug.
 const RUNS: u64 = 400;
 
 #[allow(clippy::disallowed_methods, reason = "the tests, not the core")]
@@ -49,13 +51,20 @@ fn first_broken(seeds: impl Iterator<Item = u64>, mutant: Option<Mutant>) -> Opt
 
 #[test]
 fn no_rule_of_replication_is_broken_whatever_happens() {
-    let runs = number("GRAPEVINE_COPIES_RUNS").unwrap_or(RUNS);
+    let runs = number("GRAPEVINE_COPIES_RUNS").unwrap_or(SHORT_RUN);
     let seeds = number("GRAPEVINE_COPIES_SEED").map_or(1..=runs, |seed| seed..=seed);
     assert_eq!(first_broken(seeds, None), None);
 }
 
 #[test]
-fn the_runs_have_enough_of_everything() {
+#[ignore = "a long run; .ci/run runs it"]
+fn long_run_breaks_no_rule() {
+    assert_eq!(first_broken(1..=RUNS, None), None);
+}
+
+#[test]
+#[ignore = "a long run; .ci/run runs it"]
+fn long_run_has_enough_of_everything() {
     let mut sums = std::collections::BTreeMap::<&str, usize>::new();
     for seed in 1..=200 {
         let mut world = World::new(seed, false);
