@@ -6,5 +6,6 @@ mod gossip;
 mod operators;
 mod page;
 mod plans;
+mod replays;
 mod scenarios;
 mod world;
