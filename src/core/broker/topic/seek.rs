@@ -87,6 +87,8 @@ struct Search {
 /// A seek in one log: the new position, the current position and the high watermark.
 pub(crate) struct Step {
     to: Position,
+    /// The target of the seek. It is after `to` if the channel has yet to read up to it.
+    target: Position,
     next: Position,
     end: Position,
     /// The records that the channel does not get again.
@@ -256,7 +258,7 @@ impl<D: Disk> Topic<D> {
         let name = name.clone();
         let steps = self.steps(found, seek);
         if !name.is_ephemeral() {
-            self.begin_replay(&name, seek, &steps, now);
+            self.begin_replay(&name, seek, now);
         }
         if steps.is_empty() {
             return Some(moved);
@@ -299,13 +301,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Marks the chapters of a seek, and tells their replicas what the channel gets again.
-    fn begin_replay(
-        &mut self,
-        name: &ChannelName,
-        seek: &Seek,
-        steps: &BTreeMap<LogId, Step>,
-        now: Now,
-    ) {
+    fn begin_replay(&mut self, name: &ChannelName, seek: &Seek, now: Now) {
         // What the channel has finished so far must not count for the replay.
         self.collect_updates();
 
@@ -319,8 +315,7 @@ impl<D: Disk> Topic<D> {
                 // The retention may be newer than the chapter's last updates.
                 chapter.retain_from(log.records.start().seq, end);
             }
-            let first = steps.get(&id).map_or(target, |step| step.to);
-            chapter.begin_replay(name, first.seq, end, mark);
+            chapter.begin_replay(name, target.seq, end, mark);
         }
     }
 
@@ -352,10 +347,13 @@ impl<D: Disk> Topic<D> {
             // Another node may have finished records that this channel has not reached.
             let elsewhere = cursor.map(|it| it.elsewhere.without(&repeats)).unwrap_or_default();
             let has_finished_any = target < next || elsewhere.count(target.seq, u64::MAX) > 0;
+            // A deferred publish is delivered when it is due, even before the channel reaches it.
+            let may_have_finished_deferred =
+                target < end && cursor.is_some_and(|cursor| cursor.deferred_ahead > 0);
             if seek.drops {
-                steps.insert(id, Step { to: target, next, end, repeats });
-            } else if has_finished_any {
-                steps.insert(id, Step { to: target.min(next), next, end, repeats });
+                steps.insert(id, Step { to: target, target, next, end, repeats });
+            } else if has_finished_any || may_have_finished_deferred {
+                steps.insert(id, Step { to: target.min(next), target, next, end, repeats });
             }
         }
         steps
@@ -385,7 +383,8 @@ impl ChannelCursor {
         self.reported_until = self.reported_until.min(step.to.seq);
 
         // The other nodes still have these records as finished. They learn of a replay by its mark.
-        self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(step.to.seq, u64::MAX)]));
+        let replayed = Ranges::from_iter([(step.target.seq, u64::MAX)]);
+        self.elsewhere = self.elsewhere.without(&replayed);
         if !step.repeats.is_empty() {
             self.finish_elsewhere(&step.repeats);
         }
@@ -509,6 +508,32 @@ mod tests {
             got.extend(drain(&mut topic, "c", later(NOW, 2 * MINUTE)));
             assert_eq!(got.iter().filter(|body| **body == "late").count(), 1, "{is_removed}");
         }
+    }
+
+    #[test]
+    fn a_deferred_publish_that_was_finished_ahead_of_the_channel_comes_again() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        topic.keep_finished();
+        channel(&mut topic, "c");
+        consumer(&mut topic, "c", BY, 1);
+        let now = later(NOW, MINUTE);
+        let mut batch = Batch::new();
+        batch.push(b"waits", 0);
+        batch.push(b"deferred", now.wall);
+        topic
+            .publish(&mut batch, &IdSource::new(1, 0), NOW, &mut Wakes::default())
+            .expect("writes");
+
+        topic.expire(now, &mut Wakes::default());
+        let limits = crate::PullLimits { messages_max: 1, bytes_max: 1 << 20 };
+        let mut got = Vec::new();
+        let mut take = |it: crate::Delivery<'_>| got.push((it.id, it.body.to_vec()));
+        topic.pull("c", BY, limits, now, &mut Wakes::default(), &mut take).expect("reads");
+        assert_eq!(got[0].1, b"deferred");
+        topic.finish("c", BY, got[0].0, now).expect("in flight");
+
+        crate::edge_tests::seek(&mut topic, Seek::new(Target::Oldest, false), now);
+        assert_eq!(drain(&mut topic, "c", now), ["waits", "deferred"]);
     }
 
     #[test]
