@@ -33,6 +33,7 @@ pub(crate) struct Published {
     pub(crate) at: u64,
     /// By the wall clock of that node, in ns.
     pub(crate) wall: i64,
+    pub(crate) is_deferred: bool,
     /// The time of the run up to which it is retained, if that node has had the retention.
     pub(crate) retained_until: Option<u64>,
 }

@@ -105,7 +105,9 @@ impl Replay {
 
     /// Whether the replay may bring a message to a channel.
     pub(super) fn covers(&self, message: &Published, channel: u32) -> bool {
-        self.interrupts(message, channel) && self.from.is_none_or(|from| from <= message.wall)
+        // A channel that has yet to read up to the target finds all deferred publishes anew.
+        let is_included = message.is_deferred || self.from.is_none_or(|from| from <= message.wall);
+        is_included && self.interrupts(message, channel)
     }
 
     /// Whether the replay must bring a message to its channel, if the message still exists.

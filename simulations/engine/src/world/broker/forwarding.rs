@@ -326,7 +326,7 @@ impl World<'_> {
         }
         b.observer.stored(&numbers, &channels);
         b.replica_ledger.stored(&numbers, at, chapter, first, &channels, None);
-        self.note_replayable(b, at, &numbers);
+        self.note_replayable(b, at, &numbers, false);
         Ok(())
     }
 }

@@ -112,7 +112,7 @@ impl World<'_> {
             }
             b.observer.stored(&stored, &channels);
             b.replica_ledger.stored(&stored, local, &chapter, first, &channels, due);
-            self.note_replayable(b, local, &stored);
+            self.note_replayable(b, local, &stored, deliver_at != 0);
             if let Some(retention) = b.rules_at(index).retention {
                 // After a failover, the clock of another node ends the retention.
                 b.replica_ledger.retain(&stored, self.now + nanos(retention) - SKEW_NS_MAX);

@@ -171,7 +171,13 @@ impl World<'_> {
     }
 
     /// Tells the ledger of messages that a node has stored.
-    pub(super) fn note_replayable(&self, b: &mut Brokers, at: LocalTopic, numbers: &[u64]) {
+    pub(super) fn note_replayable(
+        &self,
+        b: &mut Brokers,
+        at: LocalTopic,
+        numbers: &[u64],
+        is_deferred: bool,
+    ) {
         if !b.plan.replays.has_retention() {
             return;
         }
@@ -183,6 +189,7 @@ impl World<'_> {
             topic: at.topic,
             at: self.now,
             wall: self.broker_now(at.node).wall,
+            is_deferred,
             retained_until: retains.then_some(until),
         };
         b.replays.stored(numbers, published);
