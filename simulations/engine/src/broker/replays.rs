@@ -206,7 +206,7 @@ impl ReplayLedger {
     }
 
     /// Whether a replay has ever undone a FIN of a message.
-    pub(crate) fn was_reopened(&self, number: u64, channel: u32) -> bool {
+    fn was_reopened(&self, number: u64, channel: u32) -> bool {
         self.reopened.contains(&(number, channel))
     }
 

@@ -112,7 +112,7 @@ pub(crate) struct Delivery<'a> {
     pub(crate) known_finished: &'a dyn Fn(&Chapter) -> Option<FinishedRanges>,
     /// Whether nothing has gone wrong in this run so far.
     pub(crate) is_calm: bool,
-    /// Whether a replay has undone a FIN of the message. R20 then stands for R4.
+    /// Whether the message is older than a replay of its channel. R4 is not checked then.
     pub(crate) is_replayed: bool,
     pub(crate) now: Timestamp,
 }

@@ -319,7 +319,7 @@ impl World<'_> {
             Answer::Finish => {
                 b.counters.finished += 1;
                 b.replica_ledger.finished(index, number, channel);
-                b.replays.finished(number, channel, self.now);
+                b.note_finish_for_replays(subscription, number, self.now);
                 b.observer.finished(number, channel, self.now);
                 "finish"
             }

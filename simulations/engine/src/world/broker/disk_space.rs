@@ -10,7 +10,7 @@ use grapevine_replication::Capacity;
 use crate::broker::policies::{in_file_from, on_disk};
 use crate::broker::process::{Machine, SimulatedTopic};
 use crate::broker::replication::{readable, readable_in};
-use crate::broker::{Brokers, LocalTopic};
+use crate::broker::{Brokers, LocalTopic, names};
 use crate::world::World;
 
 /// Whether a topic keeps its retained messages on a full disk for now, because its home is about to
@@ -93,12 +93,13 @@ impl World<'_> {
         }
         let is_spared = self.on_topic(b, at.node, at.topic, |it, topic| spares_retained(it, topic));
         let host = &b.hosts[at.node];
-        let Some(process) = host.process.as_ref().filter(|_| is_spared == Some(false)) else {
+        if is_spared != Some(false) {
             return false;
-        };
+        }
 
-        let mut chapters = process.forgotten_chapters(at.topic);
-        chapters.extend(process.primary_chapters(at.topic).into_keys());
+        // The topic retains nothing until its next round, also of the replicas that it takes over.
+        let mut chapters = host.store.chapters();
+        chapters.retain(|chapter| chapter.topic == names::topic(at.topic));
         let mut numbers = on_disk(&host.store, at.topic).unwrap_or_default();
         numbers.extend(readable_in(&host.store, chapters).into_iter().map(|(_, number)| number));
         numbers.retain(|number| b.replica_ledger.was_delivered_to_all(*number));

@@ -32,6 +32,18 @@ struct ReplayRequest {
     from: Option<i64>,
 }
 
+impl Brokers {
+    /// Tells the ledger of replays that a node has accepted a FIN.
+    pub(super) fn note_finish_for_replays(&mut self, from: Subscription, number: u64, now: u64) {
+        self.replays.finished(number, from.channel, now);
+        // A full disk may lose the message before the next round.
+        let is_full = self.hosts[from.node].store.has_run_full();
+        if is_full && self.replica_ledger.was_delivered_to_all(number) {
+            self.replays.deleted_for_space([number]);
+        }
+    }
+}
+
 impl World<'_> {
     /// Schedules what operators do with retained messages in this run.
     pub(super) fn schedule_replays(&mut self) {

@@ -83,7 +83,8 @@ impl World<'_> {
             number: message.number,
             known_finished: &known_finished,
             is_calm,
-            is_replayed: b.replays.was_reopened(message.number, channel),
+            // A replay of an incomplete replica includes all records that arrive later.
+            is_replayed: b.replays.interrupts(message.number, channel),
             now: Timestamp { wall: now.wall, run: self.now },
         })
     }
