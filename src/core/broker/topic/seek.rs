@@ -286,6 +286,10 @@ impl<D: Disk> Topic<D> {
         channel.forget_last_replayed();
         channel.expire(now, wakes);
         self.next_due = self.next_due.min(channel.next_due());
+        if seek.coverage != Coverage::AllLogs {
+            // A chapter that was finished when it arrived has woken no consumer.
+            self.wake_consumers(wakes);
+        }
         Some(moved)
     }
 
