@@ -218,6 +218,10 @@ fn a_message_that_a_stopping_home_takes_back_costs_no_attempt() {
 #[test]
 fn a_home_gets_the_channel_that_another_home_has_created_while_they_were_apart() {
     let mut homed = Homed::with(1, &["-takeover-after=1s"]);
+    let file = homed.node(1).data_path().join("homes");
+    eventually("the node will know which member it misses", || {
+        std::fs::read(&file).is_ok_and(|it| String::from_utf8_lossy(&it).contains("+members "))
+    });
     homed.cluster.nodes[1].kill();
     homed.node(0).create_channel("t", "new");
     homed.cluster.nodes[0].kill();
