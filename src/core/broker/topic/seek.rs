@@ -280,16 +280,13 @@ impl<D: Disk> Topic<D> {
                 // Consumers are at work on the rest of the replay, and must not get that twice.
                 channel.withdraw(|pending| !keeps(pending), wakes);
                 channel.note_compacted_ids();
+                // A chapter that was finished when it arrived has woken no consumer.
                 channel.wake_for(channel.waiting(), wakes);
             }
         }
         channel.forget_last_replayed();
         channel.expire(now, wakes);
         self.next_due = self.next_due.min(channel.next_due());
-        if seek.coverage != Coverage::AllLogs {
-            // A chapter that was finished when it arrived has woken no consumer.
-            self.wake_consumers(wakes);
-        }
         Some(moved)
     }
 

@@ -44,6 +44,14 @@ pub(crate) struct Status {
     pub(crate) finished: FinishedMark,
 }
 
+/// A frame has 1 + the end of the finished records, or 0 if it does not report that.
+const fn decode_finished_mark(mark: u64) -> FinishedMark {
+    match mark {
+        0 => FinishedMark::NotReported,
+        _ => FinishedMark::Below(mark - 1),
+    }
+}
+
 impl Replicator {
     /// Handles a frame. An invalid frame ends the stream.
     pub(super) fn receive(&mut self, now: Moment, from: NodeId, bytes: &[u8]) {
@@ -187,9 +195,7 @@ impl Replicator {
                 self.receive_piece(now, sender, run.ok_or(FrameError::OutOfSequence)?, bytes)?;
             }
             Payload::Status { kind, end, finished_mark } => {
-                let finished = finished_mark
-                    .checked_sub(1)
-                    .map_or(FinishedMark::NotReported, FinishedMark::Below);
+                let finished = decode_finished_mark(finished_mark);
                 let status = Status { kind, end: end.into(), finished };
                 self.receive_status(now, sender, &chapter, updates, status);
             }
