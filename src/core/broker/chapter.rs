@@ -183,7 +183,12 @@ impl ChapterInfo {
             return self.replays.skip(mark);
         };
 
-        self.list(channel, high_watermark);
+        if !self.is_listed(channel) {
+            // The channel gets only what the seek gives it, and that may be nothing.
+            self.list(channel, high_watermark);
+            self.apply_remote_progress(channel, &Ranges::below(high_watermark));
+        }
+
         let mut left_out = Ranges::below(first.max(retained_from));
         left_out.union(&self.repeats);
         self.newly_listed.push((Reader::Replay(mark), left_out));
