@@ -519,21 +519,28 @@ mod tests {
         consumer(&mut topic, "c", BY, 1);
         let now = later(NOW, MINUTE);
         let mut batch = Batch::new();
+        batch.push(b"first", 0);
         batch.push(b"waits", 0);
         batch.push(b"deferred", now.wall);
         topic
             .publish(&mut batch, &IdSource::new(1, 0), NOW, &mut Wakes::default())
             .expect("writes");
 
+        // New messages and due ones take turns.
         topic.expire(now, &mut Wakes::default());
         let limits = crate::PullLimits { messages_max: 1, bytes_max: 1 << 20 };
         let mut got = Vec::new();
-        let mut take = |it: crate::Delivery<'_>| got.push((it.id, it.body.to_vec()));
-        topic.pull("c", BY, limits, now, &mut Wakes::default(), &mut take).expect("reads");
-        assert_eq!(got[0].1, b"deferred");
-        topic.finish("c", BY, got[0].0, now).expect("in flight");
+        for expected in ["first", "deferred"] {
+            let mut take = |it: crate::Delivery<'_>| got.push((it.id, it.body.to_vec()));
+            topic.pull("c", BY, limits, now, &mut Wakes::default(), &mut take).expect("reads");
+            let (id, body) = got.last().expect("a message");
+            assert_eq!(body, expected.as_bytes());
+            topic.finish("c", BY, *id, now).expect("in flight");
+        }
 
-        crate::edge_tests::seek(&mut topic, Seek::new(Target::Oldest, false), now);
+        // The channel stands at this target already.
+        let waits = Target::Id(got[0].0 + 1);
+        crate::edge_tests::seek(&mut topic, Seek::new(waits, false), now);
         assert_eq!(drain(&mut topic, "c", now), ["waits", "deferred"]);
     }
 
