@@ -214,7 +214,7 @@ def test_replay_counts_first(site, browser):
     check(browser, site, "drained")
     browser.press("Replay")
     browser.shows(f"To be redelivered: {again}. Dropped: 0.")
-    assert ("the node is down, and was left out" in browser.text()) == (site.trouble != "drained")
+    assert ("1 node is down, and will apply this" in browser.text()) == (site.trouble != "drained")
 
 
 def test_policies_and_copies_are_edited(site, browser):

@@ -11,6 +11,9 @@ CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWNET = 0x0002_0000, 0x1000_0000, 0x4000_0000
 # The addresses of all machines begin like this.
 SUBNET = "10.78."
 
+# All machines see this process at one address, as they would a real client.
+OWN_ADDRESS = f"{SUBNET}255.1"
+
 
 def enter_own_namespaces() -> None:
     """Gives this process a network and mounts that end with it. That needs root."""
@@ -36,7 +39,7 @@ def _unshare(namespaces: int, needs: str) -> None:
 
 def _become_router() -> None:
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
-    run_script(["ip", "-batch", "-"], "link set lo up")
+    run_script(["ip", "-batch", "-"], "link set lo up", f"address add {OWN_ADDRESS}/32 dev lo")
     run_script(
         ["nft", "-f", "-"], "add table ip router", "add chain ip router cut { type filter hook forward priority 0; }"
     )
@@ -67,6 +70,7 @@ class Machine:
             ["ip", "-batch", "-"],
             f"link add name {self.link} up type veth peer name eth0 netns {self.holder.pid}",
             f"address add {router}/24 dev {self.link}",
+            f"route add {self.address}/32 dev {self.link} src {OWN_ADDRESS}",
         )
         run_script(
             [*self.prefix, "ip", "-batch", "-"],
