@@ -66,26 +66,45 @@ pub(super) enum Exchanged {
 /// Exchanges the settings with the other nodes, and waits up to `wait` for both sides to apply
 /// them. So the next request finds a change at any node. Returns whether all members have it.
 pub(crate) async fn with_all(registry: &Arc<Registry>, wait: Duration) -> bool {
+    let (are_all_called, silent) = call_all(registry, wait).await;
+    are_all_called && silent.is_empty()
+}
+
+/// The members that count as running, but do not complete an exchange in time.
+pub(crate) async fn silent_members(registry: &Arc<Registry>) -> BTreeSet<NodeId> {
+    call_all(registry, SHARE_WAIT).await.1
+}
+
+/// Calls the running members. Returns whether that was all members, and which have not confirmed.
+async fn call_all(registry: &Arc<Registry>, wait: Duration) -> (bool, BTreeSet<NodeId>) {
     let handle = registry.cluster().handle();
     let me = handle.identity().0;
     let mut nodes = handle.members();
     nodes.retain(|it| it.node != me && (it.stores_messages() || it.state != MemberState::Alive));
     let running = nodes.iter().filter(|member| member.state != MemberState::Down);
+    let called = running.sample(&mut rand::rng(), AWAITED_MAX);
+    let are_all_called = called.len() == nodes.len();
+
     let (results, mut ended) = mpsc::channel(AWAITED_MAX);
-    for member in running.sample(&mut rand::rng(), AWAITED_MAX) {
-        let (call, results) = (call(Arc::clone(registry), member.address), results.clone());
+    let mut silent = BTreeSet::new();
+    for member in called {
+        silent.insert(member.node);
+        let (node, results) = (member.node, results.clone());
+        let call = call(Arc::clone(registry), member.address);
         // The exchange goes on after the wait.
-        task::spawn(async move { _ = results.send(call.await).await });
+        task::spawn(async move { _ = results.send(call.await.then_some(node)).await });
     }
     drop(results);
-    let all = async {
-        let mut confirmed = 0;
-        while let Some(is_confirmed) = ended.recv().await {
-            confirmed += usize::from(is_confirmed);
+
+    let confirmations = async {
+        while let Some(confirmed) = ended.recv().await {
+            if let Some(node) = confirmed {
+                silent.remove(&node);
+            }
         }
-        confirmed == nodes.len()
     };
-    timeout(wait, all).await.unwrap_or(false)
+    _ = timeout(wait, confirmations).await;
+    (are_all_called, silent)
 }
 
 /// Exchanges the settings with one member. Returns whether this node has applied that one's.

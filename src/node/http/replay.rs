@@ -1,5 +1,6 @@
 //! `/channel/seek` moves a channel at one node, and `/cluster/seek` at all.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -26,14 +27,19 @@ pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Q
     let (topic, channel) = topic_of_channel(&node, &query)?;
     let to = seek_request(&query)?;
     let is_preview = method != Method::POST;
-    if !is_preview {
+    let is_replay = !is_preview && to.target != Target::Newest;
+    let mut silent = BTreeSet::new();
+    if is_replay {
         // A request must win against those that were made while this node was down.
         node.registry.wait_for_settings().await;
+        // Gossip takes seconds to notice a silent machine, whose messages are about to fail over.
+        silent = share::silent_members(&node.registry).await;
     }
 
-    let moved = task::blocking(move || topic.replay().seek(&channel, to, is_preview)).await;
+    let moved =
+        task::blocking(move || topic.replay().seek(&channel, to, is_preview, &silent)).await;
     let moved = moved.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| refusal(&error))?;
-    if !is_preview {
+    if is_replay {
         share::with_all(&node.registry, SHARE_WAIT).await;
     }
     Ok(json(&moved))

@@ -1,10 +1,12 @@
 //! Extensions of NSQ: peeking into channels, and moving them.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{Moved, Search, SearchFilter, Seek, Stamp, Target};
 use grapevine_executor::{Refusal, Request};
+use grapevine_gossip::NodeId;
 use grapevine_net::task;
 use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::SeekDocument;
@@ -113,7 +115,8 @@ impl<'a> Replay<'a> {
         stepping.await.map_err(io::Error::other)?
     }
 
-    /// Moves a channel at this node, or only counts what that would do.
+    /// Moves a channel at this node, or only counts what that would do. The seek also covers the
+    /// messages of the `silent` members.
     ///
     /// # Errors
     ///
@@ -123,6 +126,7 @@ impl<'a> Replay<'a> {
         channel: &ChannelName,
         to: SeekRequest,
         is_preview: bool,
+        silent: &BTreeSet<NodeId>,
     ) -> Result<SeekDocument, SeekError> {
         self.check_disk()?;
         let dropped = self.topic.channels().unfinished(channel).ok_or(SeekError::NoChannel)?;
@@ -139,7 +143,7 @@ impl<'a> Replay<'a> {
         if !is_preview {
             let executor = self.topic.registry.executor();
             executor
-                .replay_at_node(&self.queue(channel), replay)
+                .replay_at_node(&self.queue(channel), replay, silent)
                 .map_err(SeekError::NotRecorded)?;
         }
         let timestamp = seek.found().map_or(0, |found| found.timestamp);
@@ -226,7 +230,7 @@ impl<'a> Replay<'a> {
 
         // The replay creates the channel. At nodes that have it already, it must not move.
         let recorded = if is_at_others {
-            registry.executor().replay_at_node(&self.queue(channel), replay)
+            registry.executor().replay_at_node(&self.queue(channel), replay, &BTreeSet::new())
         } else {
             registry.executor().request(&self.queue(channel), Request::Replay(replay))
         };

@@ -27,6 +27,10 @@ pub fn nodes_up(members: &[Member]) -> Vec<String> {
 /// The consequence of a change that the cluster has recorded.
 pub const APPLIES_LATER: &str = "and will apply the change when it is back";
 
+/// The consequence of a replay that the cluster has recorded.
+pub const REPLAYS_LATER: &str =
+    "so the counts may lack its messages; they are replayed after a failover, or when it is back";
+
 /// The consequence for a request about messages. Replicas have answered for the node, and a second
 /// replay would deliver their messages twice.
 pub const MESSAGES_LEFT_OUT: &str =

@@ -121,17 +121,19 @@ fn a_replay_gets_the_messages_of_a_node_that_has_just_gone_silent() {
     if is_reference() {
         return;
     }
-    let cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
-    let [silent, heir] = &cluster.nodes[..] else { panic!("two nodes") };
-    assert_delivers(silent, &ALL);
-    wait_for_replica(heir, 0);
-    cluster.wait_until_agreed();
+    for route in ["/cluster/seek", "/channel/seek"] {
+        let cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
+        let [silent, heir] = &cluster.nodes[..] else { panic!("two nodes") };
+        assert_delivers(silent, &ALL);
+        wait_for_replica(heir, 0);
+        cluster.wait_until_agreed();
 
-    // This consumer is idle when the messages arrive, and must be woken for them.
-    let mut consumer = heir.consumer("t", "c", 1);
-    silent.freeze();
-    heir.post_ok("/cluster/seek?topic=t&channel=c&to=oldest", b"");
-    assert_eq!(ALL.map(|_| consumer.take()), ALL);
+        // This consumer is idle when the messages arrive, and must be woken for them.
+        let mut consumer = heir.consumer("t", "c", 1);
+        silent.freeze();
+        heir.post_ok(&format!("{route}?topic=t&channel=c&to=oldest"), b"");
+        assert_eq!(ALL.map(|_| consumer.take()), ALL, "{route}");
+    }
 }
 
 #[test]

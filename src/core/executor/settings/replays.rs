@@ -4,9 +4,11 @@
 //! chapter gets the replay when a node begins to deliver it, unless its state has the replay's mark
 //! by then. So it does not matter where the retained messages are at the time of the request.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grapevine_broker::{Coverage, KnownChapter, Moved, Seek, Stamp, Target, replays_of};
+use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Aspect, Chapter, Entry, Queue, Replay, Subject, Value};
@@ -25,18 +27,24 @@ pub(crate) struct RecordedReplay {
 
 impl<H: Host> Executor<'_, H> {
     /// Records a replay of this node's messages, and applies it. A topic with a home is one queue,
-    /// so there it covers all messages.
+    /// so there it covers all messages. `silent` has the members that have just failed to answer.
     ///
     /// # Errors
     ///
     /// [`Refusal`].
-    pub fn replay_at_node(self, channel: &Queue, replay: Replay) -> Result<(), Refusal> {
+    pub fn replay_at_node(
+        self,
+        channel: &Queue,
+        replay: Replay,
+        silent: &BTreeSet<NodeId>,
+    ) -> Result<(), Refusal> {
         if self.has_home(channel.topic()) {
             return self.record_replay(channel, replay);
         }
 
         // The messages of a node that is gone or leaves may be this node's in a moment.
-        let absent = self.host().replicator().absent_writers(channel.topic());
+        let mut absent = self.host().replicator().absent_writers(channel.topic());
+        absent.extend(silent);
         for writer in std::iter::once(self.state().me()).chain(absent) {
             self.record_replay(channel, replay.of_writer(writer))?;
         }

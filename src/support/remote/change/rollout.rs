@@ -8,7 +8,9 @@ use tokio::time::Instant;
 
 use super::record::Record;
 use super::{ChangeReport, Operation, QueueRequest, Targets};
-use crate::down::{APPLIES_LATER, LEFT_OUT, MESSAGES_LEFT_OUT, down_nodes, nodes_up};
+use crate::down::{
+    APPLIES_LATER, LEFT_OUT, MESSAGES_LEFT_OUT, REPLAYS_LATER, down_nodes, nodes_up,
+};
 use crate::fan_out::{Replies, Timeout, split};
 use crate::servers::{Servers, Unanswered, escaped};
 
@@ -108,8 +110,9 @@ impl<'a> Rollout<'a> {
         if self.request.operation == Operation::Create && self.request.channel.is_none() {
             return;
         }
-        let later = down_nodes(self.followers(), APPLIES_LATER);
         let is_seek = self.request.operation == Operation::Seek;
+        let later =
+            down_nodes(self.followers(), if is_seek { REPLAYS_LATER } else { APPLIES_LATER });
         let consequence = if is_seek { MESSAGES_LEFT_OUT } else { LEFT_OUT };
         let mut left_out = down_nodes(&self.targets.members, consequence);
         left_out.retain(|down| self.followers().iter().all(|it| it.name() != down.address));
@@ -129,11 +132,12 @@ impl<'a> Rollout<'a> {
             return self.report.failed.push(error);
         }
 
-        error.reason += "; the change is recorded, and the node will apply it by itself";
         if self.request.operation == Operation::Seek {
             // A failure would make scripts repeat the replay, and deliver everything twice.
+            error.reason += &format!(", {REPLAYS_LATER}");
             self.report.later.push(error);
         } else {
+            error.reason += "; the change is recorded, and the node will apply it by itself";
             self.report.failed.push(error);
         }
     }
