@@ -123,7 +123,7 @@ impl BroadcastQueue {
 
     /// Counts a round that was sent to a cluster of `members`. The next one is due after `period`.
     ///
-    /// A broadcast ends after `ceil(1.5 ln(n + 1))` sends, or after [`AGE_MAX`]. About one node in
+    /// A broadcast ends after `ceil(1.5 ln(n + 1))` sends, or after `AGE_MAX`. About one node in
     /// `n` misses it, and finds the change by comparing digests.
     pub fn sent(&mut self, round: &[DueBroadcast], members: usize, now: Moment, period: Duration) {
         mutant!(BroadcastsForEver, return self.next = Some(now + period));

@@ -1,7 +1,7 @@
 //! The JSON documents of nsqd and nsqlookupd, with the same keys in the same order (http-api,
 //! sections 2, 3, 5).
 //!
-//! [`go_json`](crate::go_json) writes them. The tools and the cluster view read them. A missing
+//! [`go_json`](crate::go_json()) writes them. The tools and the cluster view read them. A missing
 //! field then has its default value, as in Go.
 
 mod lookup;

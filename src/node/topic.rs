@@ -206,7 +206,7 @@ impl Topic {
     }
 
     /// Stores a batch and wakes consumers. The thread waits for the topic's lock, so clients use
-    /// [`commit`](Self::commit). Await [`PendingAck::durable`] before acknowledging.
+    /// `commit`. Await [`PendingAck::durable`] before acknowledging.
     ///
     /// # Errors
     ///

@@ -178,7 +178,7 @@ impl Handle {
         })
     }
 
-    /// See [`Cluster::has_found_cluster`](crate::Cluster::has_found_cluster).
+    /// See [`Cluster::has_found_cluster`](crate::cluster::Cluster::has_found_cluster).
     pub fn has_found_cluster(&self) -> bool {
         self.shared.cluster.lock().has_found_cluster()
     }

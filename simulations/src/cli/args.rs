@@ -372,6 +372,7 @@ fn stop(text: &str) -> Result<Stop, String> {
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "Deprecated:\n      --fidelity  Has no effect")]
 pub struct ReportArgs {
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is the help text")]
     /// A scenario with [report]; its metrics along one axis replace the standard report
     pub scenario: Option<String>,
     /// Override a key of the scenario, such as net.loss=0.05

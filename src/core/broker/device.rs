@@ -62,7 +62,7 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     /// The second half of [`sync`](Self::sync), for owners that do other work after
-    /// [`Topic::begin_sync`]. They may have only one sync under way.
+    /// `Topic::begin_sync`. They may have only one sync under way.
     ///
     /// # Errors
     ///

@@ -658,7 +658,7 @@ fn with_planted_bugs(frame: &Frame, is_whole: bool) -> Frame {
     frame
 }
 
-/// The node that has a [`StoredTopic`](crate::StoredTopic).
+/// The node that has a [`StoredTopic`].
 pub trait TopicOwner {
     /// Reports an event of the topic's files. The topic has handled it already.
     fn tell(&self, notice: Notice<'_>);

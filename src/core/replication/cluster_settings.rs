@@ -39,7 +39,7 @@ pub use self::queue::Queue;
 pub use self::replay::Replay;
 
 /// Most entries of the table. Those that are no longer in force are forgotten first, the oldest of
-/// them first. So many pauses just fit into the 4 MiB that version 0.2.0 reads.
+/// them first.
 pub const SETTINGS_MAX: usize = 24_000;
 
 /// Most replicas of a message. Each one costs a publisher a little more time.

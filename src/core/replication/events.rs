@@ -295,7 +295,7 @@ pub enum Input<'a> {
     Stalled(u64),
     /// The answer to [`Output::CheckDisk`].
     DiskChecked,
-    /// The time of [`Replicator::next_wake`] has come.
+    /// The time of [`next_wake`](crate::Replicator::next_wake) has come.
     Wake,
 }
 

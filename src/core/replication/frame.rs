@@ -73,7 +73,7 @@ pub(crate) enum Payload<'a> {
     FactorSetting { at: u64, node: NodeId, factor: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
     Attempts { channel: &'a str, prior_attempts: Vec<WireAttempt> },
-    /// A [`Setting`](crate::Setting) of the topic.
+    /// A pause or a deletion of the topic at a single node.
     Setting { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
     /// The last record of the sender's replica.
     LastRecord { at: WireCursor, checksum: u32 },

@@ -79,8 +79,8 @@ pub(crate) fn read(disk: &impl Disk, name: &str) -> io::Result<Option<Vec<u8>>> 
     }
 }
 
-/// Whether [`read`] has failed because damage has destroyed the content. The next
-/// [`replace`] ends that.
+/// Whether `read` has failed because damage has destroyed the content. The next
+/// `replace` ends that.
 pub fn is_lost(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<Fault>())
 }

@@ -558,7 +558,7 @@ pub enum Mode {
     MemoryOnly,
 }
 
-/// Options of a [`Log`](crate::Log).
+/// Options of a [`Log`].
 #[derive(Clone, Debug)]
 pub struct LogOptions {
     /// When appended messages reach the disk.

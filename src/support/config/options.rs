@@ -24,6 +24,7 @@ pub struct Options {
     /// The flags that all servers have.
     #[command(flatten)]
     pub basics: Basics,
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is the help text")]
     /// [deprecated] has no effect; use -node-id
     #[arg(long)]
     pub(crate) worker_id: bool,

@@ -54,6 +54,7 @@ pub struct Basics {
     /// path to a TOML file with any of these options; flags take precedence over it
     #[arg(long, value_name = "string", default_value = "")]
     config: String,
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is the help text")]
     /// [deprecated] has no effect; use -log-level
     #[arg(long)]
     verbose: bool,

@@ -14,7 +14,7 @@ use crate::target::normal_target;
 
 /// Longest head of a request, in bytes, as Go's `http.DefaultMaxHeaderBytes`. Beyond it 431.
 ///
-/// More than [`HEADER_LINES_MAX`] header lines are 431 too; Go counts bytes only.
+/// More than `HEADER_LINES_MAX` header lines are 431 too; Go counts bytes only.
 pub const HEADER_BYTES_MAX: usize = 1 << 20;
 
 /// The most bytes of an unfinished head at a port that requires TLS or a secret. Its sender is not

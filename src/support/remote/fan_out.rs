@@ -23,7 +23,7 @@ pub enum Timeout {
     Full,
     /// Four times as long as the faster half of the servers took, because a person waits.
     Page,
-    /// Never longer than [`BRIEF`], because the page is useful without the answer.
+    /// Never longer than `BRIEF`, because the page is useful without the answer.
     Brief,
 }
 

@@ -21,6 +21,7 @@ use crate::command_line::{NsqTool, Sources, fail, positive};
 /// Source: apps/nsq_to_file/nsq_to_file.go (nsq v1.3.0).
 #[derive(Debug, Parser)]
 #[command(name = "nsq_to_file")]
+#[allow(rustdoc::invalid_html_tags, reason = "the comments are the help text")]
 pub struct ToFileFlags {
     /// nsq topic (may be given multiple times)
     #[arg(long = "topic")]

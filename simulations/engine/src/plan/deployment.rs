@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Durability;
 
 /// Most messages per second that a run publishes to all named topics together, unless
-/// [`RATE_PER_NODE_MIN`] asks for more.
+/// `RATE_PER_NODE_MIN` asks for more.
 pub const SIMULATED_RATE_MAX: f64 = 60.0;
 
 /// Fewest messages per second that a run publishes to a topic at each node. With fewer, a node

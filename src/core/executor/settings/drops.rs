@@ -184,7 +184,7 @@ impl<H: Host> Executor<'_, H> {
     fn ids_cleared(self, topic: &H::Topic, cutoff: Cutoff) {
         self.refuse_cleared_ids(topic);
         if cutoff.covers_all() {
-            // Version 0.2.0 knows no such request. Later, this would cost all nodes newer ids.
+            // Only a prompt node may do this. Later, it would cost all nodes newer ids.
             return self.topic_emptied(topic.name());
         }
         let chapters = self.host().replicator().chapter_names(topic.name());

@@ -35,7 +35,7 @@ const REQUESTS_MAX: usize = 64;
 
 /// The registrations for the nsqlookupds, and the state of each nsqlookupd.
 ///
-/// [`run`](Self::run) sends the registrations. Methods that change them only take a short lock.
+/// `run` sends the registrations. Methods that change them only take a short lock.
 pub struct Lookupds {
     registrations: Mutex<Registrations>,
     /// Wakes the tasks that send changes.

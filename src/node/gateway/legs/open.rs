@@ -16,7 +16,7 @@ use crate::gateway::directory::{Listed, OWN};
 use crate::gateway::words::NODE_SCOPE;
 use crate::gateway::{Connected, relay};
 
-/// The sources of addresses in [`Nodes`]: the directory, and the own node for a new topic.
+/// The sources of the addresses of nodes: the directory, and the own node for a new topic.
 const LISTED: usize = 0;
 const FOUNDING: usize = 1;
 
