@@ -152,9 +152,9 @@ fn a_large_table_of_settings_stores_only_its_changes_and_they_survive_a_crash() 
 
     node.kill();
     node.launch();
-    assert!(
+    eventually("the start has moved the recent settings to their files", || {
         read("cluster-changes").contains("new c ") && read("cluster-pauses").contains("new c ")
-    );
+    });
     node.post_ok("/cluster/delete?topic=new", b"");
     assert!(node.terminate().success());
     assert!(read("cluster-changes").contains("new +topic") && read("recent-settings").is_empty());
