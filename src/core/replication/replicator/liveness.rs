@@ -27,7 +27,7 @@ pub(super) struct Liveness {
 /// How a list of members differs from the last one.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub(super) struct MemberChange {
-    /// The nodes that are no longer listed.
+    /// The nodes that the previous list had, and this one lacks.
     pub(super) departed: Vec<NodeId>,
     /// The nodes that are listed for the first time in their epoch.
     pub(super) arrived: Vec<NodeId>,

@@ -420,8 +420,8 @@ impl Homes {
         self.next_sweep <= now
     }
 
-    /// Forgets the nodes that have been absent or missing for `forget_after`. Those that are
-    /// `forgotten` are no longer missing either.
+    /// Forgets the nodes that have been absent or missing for `forget_after`. It also stops
+    /// waiting for the nodes that are `forgotten`.
     pub(super) fn sweep(&mut self, now: Moment, forget_after: Duration, forgotten: &[NodeId]) {
         self.next_sweep = now + UNUSED_MAX;
         let is_recent = |since| now.since(since) < forget_after;
