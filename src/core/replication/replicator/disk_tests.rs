@@ -297,6 +297,22 @@ fn a_node_that_leaves_with_the_last_replica_passes_it_on() {
 }
 
 #[test]
+fn a_file_that_a_power_failure_has_taken_does_not_strand_the_later_ones() {
+    let mut nodes = Nodes::new(2, Config::default());
+    let chapter = nodes.write_files(&[10, 1, COUNT - 11], BODY_BYTES, 1);
+    nodes.kill(0);
+    nodes.disk(0, &chapter).unwrap().remove("00000000000000000010.seg").unwrap();
+    nodes.start(0);
+    nodes.drain(0);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.left_to_hand_over(0), 0);
+
+    nodes.kill(0);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume(), all_but(&[10]));
+}
+
+#[test]
 fn no_node_waits_when_all_leave() {
     let mut nodes = Nodes::new(2, Config::default());
     nodes.publish(COUNT, BODY_BYTES);

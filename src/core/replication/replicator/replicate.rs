@@ -113,6 +113,11 @@ impl Replicator {
         // The replica may have been removed during the read.
         let is_expected = self.replicas.get_mut(chapter).is_some_and(|it| it.end_read(to, from));
         let records = records.filter(|_| is_expected);
+        let records = records.map(|(span, bytes)| match self.needed_gap(chapter, from, span) {
+            // The other node would refuse the records behind the gap, and so never get them.
+            Some(gap) => (gap, &[][..]),
+            None => (span, bytes),
+        });
         let bytes = records.map_or(0, |(_, bytes)| bytes.len());
         match records {
             Some((span, [])) => self.send_unreadable(chapter, to, span),
@@ -123,6 +128,15 @@ impl Replicator {
             stream.sent_in_group(bytes);
         }
         self.send_queued(now, to);
+    }
+
+    /// The records between `from` and those that were `read`, if a replica must have any of them.
+    /// A power failure leaves such a gap in a chapter that had no other replica to fill it.
+    fn needed_gap(&self, chapter: &Chapter, from: Position, read: Span) -> Option<Span> {
+        let end = read.first;
+        let is_gap = from.seq < end.seq && from.offset < end.offset;
+        let is_needed = is_gap && self.replicas[chapter].state().needs_any(from.seq, end.seq);
+        is_needed.then_some(Span { index_base: from.seq, first: from, end })
     }
 
     /// Lets the records behind damage go to `to`, although the damage is not repaired.

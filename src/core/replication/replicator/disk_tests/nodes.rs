@@ -282,17 +282,26 @@ impl Nodes {
 
     /// The same with any replication factor.
     pub(crate) fn write_chapter(&mut self, count: u64, body_bytes: usize, factor: u8) -> Chapter {
+        self.write_files(&[count], body_bytes, factor)
+    }
+
+    /// The same in several files. `counts` has the number of messages of each.
+    pub(crate) fn write_files(&mut self, counts: &[u64], body_bytes: usize, factor: u8) -> Chapter {
         let topic = TopicName::new("t").unwrap();
         let target = ReplicaTarget { factor, min: factor };
         let core = self.nodes[0].core.as_mut().unwrap();
         let channels = BTreeSet::from([channel()]);
         let chapter = core.begin(self.now, &topic, &channels, false, target).unwrap();
-        let mut batch = Batch::new();
-        for _ in 0..count {
-            batch.push(&vec![b'x'; body_bytes], 0);
-        }
         let log = self.nodes[0].files.log(&chapter);
-        log.append(&mut batch, 0, 1, 0).unwrap();
+        for &count in counts {
+            let mut batch = Batch::new();
+            for _ in 0..count {
+                batch.push(&vec![b'x'; body_bytes], 0);
+            }
+            let first_id = log.end().seq;
+            log.append(&mut batch, first_id, 1, 0).unwrap();
+            log.roll();
+        }
         let end = log.end();
         self.tell(0, Input::Ended { chapter: &chapter, end });
         self.run(Duration::from_secs(1));
