@@ -425,7 +425,7 @@ fn tests_do_not_depend_on_the_speed_of_the_machine() {
     assert!(!is_needed.contains(&false), "an exception is no longer needed: {is_needed:?}");
 }
 
-/// `.ci/run ignored` builds only the tests of the program, the node and the simulator's package.
+/// The scripts in `.ci` run the ignored tests of the program, the node and the simulator's package.
 /// In other packages, `.ci/run` runs the ignored tests whose names begin with `long_run_`.
 #[test]
 fn every_ignored_test_is_run_by_a_script() {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
+
 use super::disk_tests::nodes::Nodes;
 use crate::{Chapter, Config, Role};
 
@@ -16,6 +18,20 @@ fn with_stopping_writer() -> (Nodes, Chapter) {
     nodes.run(A_WHILE);
     assert!(nodes.disk(1, &chapter).is_some() && nodes.disk(2, &chapter).is_some());
     (nodes, chapter)
+}
+
+#[test]
+fn a_node_that_stops_takes_no_chapter_over_but_for_a_planted_bug() {
+    let takes_over = || {
+        let mut nodes = Nodes::new(2, Config::default());
+        let (_, replica) = nodes.publish(10, 10);
+        nodes.begin_stop(replica);
+        nodes.lose_sight_of(replica, 0);
+        nodes.run(6 * A_WHILE);
+        nodes.core(replica).report().iter().any(|it| it.role != Role::Secondary)
+    };
+    assert!(!takes_over());
+    assert!(!IS_AVAILABLE || plant(Some(Mutant::StoppingNodeTakesOver), takes_over));
 }
 
 #[test]
