@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 use clap::{Command, CommandFactory as _};
 
-use grapevine_config::{GatewayOptions, LookupdOptions, Options, go_flags};
+use grapevine_config::{GatewayOptions, LookupdOptions, Options, ServerOptions as _, go_flags};
 use grapevine_process::terminal::{self, EXIT_USAGE};
 use grapevine_protocol::VERSION;
 
@@ -39,9 +39,38 @@ const SYNONYMS: [(&str, &str); 13] = [
     ("start", "nsqd"),
 ];
 
+/// The commands by task, as the help lists them.
+const TASKS: [(&str, &[&str]); 7] = [
+    ("Run servers", &["nsqd", "cluster", "gateway"]),
+    ("Publish and consume", &["pub", "sub", "create", "topics", "lookup"]),
+    ("Manage queues", &["peek", "dead", "policy", "pause", "resume", "seek", "empty", "delete"]),
+    ("Operate a cluster", &["status", "members", "drain", "backup", "restore", "check", "key"]),
+    ("Test and measure", &["simulate", "bench"]),
+    (
+        "Replace NSQ's other programs",
+        &[
+            "nsqlookupd",
+            "nsqadmin",
+            "nsq_stat",
+            "nsq_tail",
+            "nsq_to_file",
+            "nsq_to_http",
+            "nsq_to_nsq",
+            "to_nsq",
+            "links",
+        ],
+    ),
+    ("Get help", &["help", "man", "completions", "version"]),
+];
+
 /// Servers. Links of their names start them too, as with the tools of NSQ.
 const SERVERS: &[Tool] = &[
-    Tool { name: "nsqd", about: "run a node", flags: Options::command, main: server::nsqd },
+    Tool {
+        name: "nsqd",
+        about: "run a node: the server that stores and delivers messages",
+        flags: Options::described,
+        main: server::nsqd,
+    },
     Tool {
         name: "nsqlookupd",
         about: "run a member that stores no messages and answers /lookup",
@@ -141,15 +170,15 @@ Grapevine: a durable, distributed message queue without a coordinator, compatibl
 Usage: grapevine <command> [flags]
 "
     .to_owned();
-    let mut list = |title: &str, commands: &mut dyn Iterator<Item = &Tool>| {
-        text.push_str(title);
-        for Tool { name, about, .. } in commands {
+    for (task, names) in TASKS {
+        text.push_str(&format!("\n{task}:\n"));
+        let tools = names.iter().filter_map(|name| commands().find(|tool| tool.name == *name));
+        for Tool { name, about, .. } in tools {
             text.push_str(&format!("  {name:<12} {about}\n"));
         }
-    };
-    list("\n", &mut COMMANDS.iter().chain(tool_table::OWN).chain(ABOUT));
-    list("\nNSQ's programs; a link of the name does the same:\n", &mut linked());
-    text.push_str("\nFirst steps: grapevine cluster --nodes 3 --demo\n");
+    }
+    text.push_str("\n`grapevine help COMMAND` shows the examples and flags of a command.\n");
+    text.push_str("To see a cluster at work, run `grapevine cluster --nodes 3 --demo`.\n");
     text
 }
 
@@ -211,6 +240,39 @@ mod tests {
         for word in ["help", "-h", "--help", "version", "--version", "-version"] {
             assert_eq!(run(&["grapevine", word]), ExitCode::SUCCESS, "{word}");
         }
+    }
+
+    #[test]
+    fn the_help_lists_each_command_once() {
+        let mut listed = Vec::from_iter(TASKS.iter().flat_map(|(_, names)| names.iter().copied()));
+        let mut all = Vec::from_iter(commands().map(|tool| tool.name));
+        listed.sort_unstable();
+        all.sort_unstable();
+        assert_eq!(listed, all);
+    }
+
+    #[test]
+    fn each_own_command_has_examples_with_flags_that_it_accepts() {
+        let go_like = COMMANDS.iter().filter(|tool| tool.name != "simulate");
+        for tool in go_like.chain(tool_table::OWN).chain(&SERVERS[..1]) {
+            let command = (tool.flags)();
+            let examples = command.get_before_help().expect(tool.name).to_string();
+            for example in examples.lines() {
+                let (_, words) = example.split_once(&format!("grapevine {}", tool.name)).unwrap();
+                for flag in words.split(' ').filter(|word| word.starts_with('-')) {
+                    let split = go_flags::Words::split(&command, [flag.to_owned()]);
+                    assert!(split.is_ok(), "{example}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_flags_of_a_command_come_before_those_of_the_connection() {
+        let publish = commands().find(|tool| tool.name == "pub").unwrap();
+        let usage = go_flags::usage(&(publish.flags)());
+        let (own, connection) = usage.split_once("Flags for the connection:").unwrap();
+        assert!(own.contains("  -key ") && connection.contains("  -http-client-"), "{usage}");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use grapevine_admin::health::{Denial, SurveyedNode};
 use grapevine_admin::words::{listed, plain};
 use grapevine_clock::wall_ns;
-use grapevine_config::is_host_port;
+use grapevine_config::{is_host_port, variable};
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{
     LookupDocument, Member, MembersDocument, NodesDocument, Producer,
@@ -18,13 +18,18 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use super::client_flags::ClientFlags;
 use super::command_line::positive;
 
+/// Stands in for `-nsqd-http-address`.
+const ADDRESS_VARIABLE: &str = "GRAPEVINE_NSQD_HTTP_ADDRESS";
+
+const DEFAULT_ADDRESS: &str = "127.0.0.1:4151";
+
 /// Where to ask, and how to answer.
 #[derive(clap::Parser, Clone, Debug)]
 pub struct AnyNode {
     /// HTTP address of any node, or of an nsqlookupd (may be given multiple times: the first that
-    /// answers is asked)
+    /// answers is asked); without it, the environment variable GRAPEVINE_NSQD_HTTP_ADDRESS has the
+    /// addresses, separated by commas, or else 127.0.0.1:4151 is asked
     #[arg(long = "nsqd-http-address")]
-    #[arg(default_value = "127.0.0.1:4151")]
     addresses: Vec<String>,
     /// timeout for HTTP connect
     #[arg(long, value_name = "duration", default_value = "2s", value_parser = positive)]
@@ -43,13 +48,19 @@ impl AnyNode {
     /// Checks the addresses and reads the files. Call this before [`servers`](Self::servers).
     pub(super) fn check(&mut self) -> Result<(), String> {
         self.client.check()?;
+        let mut source = "-nsqd-http-address";
+        if self.addresses.is_empty() {
+            source = ADDRESS_VARIABLE;
+            let list = variable(ADDRESS_VARIABLE)?.unwrap_or_else(|| DEFAULT_ADDRESS.to_owned());
+            self.addresses = list.split(',').map(|address| address.trim().to_owned()).collect();
+        }
         match self.addresses.iter().find(|address| !is_host_port(address)) {
-            Some(bad) => Err(format!("-nsqd-http-address={bad} is not host:port")),
+            Some(bad) => Err(format!("{source}={bad} is not host:port")),
             None => Ok(()),
         }
     }
 
-    /// The addresses of `-nsqd-http-address`.
+    /// The addresses of `-nsqd-http-address`, or of its variable.
     pub(super) fn addresses(&self) -> &[String] {
         &self.addresses
     }

@@ -83,13 +83,12 @@ pub fn read<T: NsqTool>(args: Vec<String>) -> Result<T, ExitCode> {
 
 /// Runs a tool that NSQ does not have: `main` gets its flags and its other words.
 pub fn start<T: Parser>(
-    usage: &'static str,
+    command: &Command,
     args: Vec<String>,
     main: fn(T, &[String]) -> Started,
 ) -> ExitCode {
-    let command = T::command().name(usage);
-    match read_own(&command, args) {
-        Ok((flags, words)) => main(flags, &words).unwrap_or_else(|why| mistake(&command)(&why)),
+    match read_own(command, args) {
+        Ok((flags, words)) => main(flags, &words).unwrap_or_else(|why| mistake(command)(&why)),
         Err(code) => code,
     }
 }
@@ -374,7 +373,8 @@ mod tests {
             let read = read_own::<Flags>(&Flags::command(), vec![word.to_owned()]);
             assert_eq!(read.err(), Some(code), "{word}");
         }
-        let refused = start::<NoFlags>("tool", vec!["a".to_owned()], |_, _| Err("no".to_owned()));
+        let words = vec!["a".to_owned()];
+        let refused = start::<NoFlags>(&NoFlags::command(), words, |_, _| Err("no".to_owned()));
         assert_eq!(refused, ExitCode::from(EXIT_USAGE));
     }
 

@@ -19,11 +19,11 @@ use super::queue::Queue;
 use super::table::{BODY, table};
 
 const VERBS_HELP: &str = "\
-list shows the dead letters, return gives them back to the channel, and drop deletes them.
+list shows the dead letters, and why each message failed.
+return gives them back to the channel for new attempts; retry is another name for it.
+drop deletes them.
 make turns one waiting, deferred or in-flight message into a dead letter, so that the channel
-no longer delivers it. For example, this cancels a delayed job:
-
-  grapevine dead make -id 17f3a0c2b4d5e000 -reason 'order was cancelled' jobs/worker";
+no longer delivers it. That also cancels a delayed job.";
 
 #[derive(Clone, Debug, Parser)]
 #[command(after_help = VERBS_HELP)]
@@ -53,8 +53,13 @@ enum Verb {
     Make,
 }
 
-const VERBS: [(&str, Verb); 4] =
-    [("list", Verb::List), ("return", Verb::Return), ("drop", Verb::Drop), ("make", Verb::Make)];
+const VERBS: [(&str, Verb); 5] = [
+    ("list", Verb::List),
+    ("return", Verb::Return),
+    ("retry", Verb::Return),
+    ("drop", Verb::Drop),
+    ("make", Verb::Make),
+];
 
 /// Runs the command. Exit code 1 if a node fails.
 pub fn main(flags: DeadFlags, words: &[String]) -> Started {

@@ -23,12 +23,12 @@ use crate::swarm::Settings;
     no_binary_name = true,
     disable_version_flag = true
 )]
-#[command(
-    after_help = "Exit codes: 0 all rules held, 1 a rule was broken, 2 invalid command line \
+#[command(after_help = "Examples:\n  grapevine simulate what-if\n  \
+    grapevine simulate run split-brain --html out.html\n\n\
+    Exit codes: 0 all rules held, 1 a rule was broken, 2 invalid command line \
     or file, or a file\ncould not be written, 3 nondeterminism (a repeated run differed), 4 \
     undecided (the time limit was\nreached, or a required coverage point was not).\nFor diff: 0 \
-    the runs are identical, 1 they differ, 3 they differ although their plans are equal."
-)]
+    the runs are identical, 1 they differ, 3 they differ although their plans are equal.")]
 #[command(mut_subcommands = with_json)]
 pub struct SimulateArgs {
     /// What to do.

@@ -61,7 +61,7 @@ pub struct WhatIfArgs {
 #[derive(Clone, Debug, Args)]
 pub struct ClusterArgs {
     /// HTTP address of any node of a running cluster; the role `read` is enough (default:
-    /// 127.0.0.1:4151)
+    /// the variable GRAPEVINE_NSQD_HTTP_ADDRESS, or 127.0.0.1:4151)
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["config", "nodes", "zones"])]
     pub nsqd_http_address: Vec<String>,
     /// Read this config file of a node instead of a running cluster; give it once for each node, or

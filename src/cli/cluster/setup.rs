@@ -34,9 +34,13 @@ const OWN_FLAGS: [&str; 7] = [
     "gossip-seed-address",
 ];
 
+const EXAMPLES: &str = "\
+grapevine cluster -nodes=3 -demo
+grapevine cluster -nodes=3 -safety=machine";
+
 /// Flags of `grapevine cluster`.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine cluster")]
+#[command(name = "grapevine cluster", before_help = EXAMPLES)]
 pub(in crate::cli) struct ClusterFlags {
     /// number of nodes, 1 to 16; further flags for them follow after --, as in:
     /// grapevine cluster -nodes=3 -- -msg-timeout=5s

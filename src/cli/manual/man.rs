@@ -96,6 +96,10 @@ fn page(tool: &Tool) -> Roff {
         for flag in flags.iter() {
             option(&mut page, flag, has_file);
         }
+        if let Some(examples) = place.command.get_before_help() {
+            section(&mut page, "EXAMPLES");
+            page.control("nf", []).text([roman(examples.to_string())]).control("fi", []);
+        }
         if let Some(more) = place.command.get_after_help() {
             section(&mut page, "NOTES");
             page.control("nf", []).text([roman(more.to_string())]).control("fi", []);

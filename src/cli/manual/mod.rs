@@ -9,6 +9,7 @@ pub(crate) use completions::main as completions;
 pub(crate) use man::main as man;
 
 use clap::{Arg, Command};
+use grapevine_config::flag_groups::in_order;
 use grapevine_config::go_flags::{default_anywhere, is_switch, kind};
 
 use crate::cli::tool_table::Tool;
@@ -68,12 +69,10 @@ impl Subcommand {
         std::iter::once(of_tool(None, tool.about, &command)).chain(within).collect()
     }
 
-    /// The flags, by name.
+    /// The flags, in the order of the help.
     fn flags(&self) -> Vec<Flag> {
-        let args = self.command.get_arguments();
-        let mut args: Vec<_> =
-            args.filter(|arg| arg.get_long().is_some() && !arg.is_hide_set()).collect();
-        args.sort_by_key(|arg| arg.get_long());
-        args.into_iter().map(|arg| Flag::of(arg, self.is_go)).collect()
+        let args = in_order(&self.command).into_iter();
+        let args = args.filter(|arg| arg.get_long().is_some() && !arg.is_hide_set());
+        args.map(|arg| Flag::of(arg, self.is_go)).collect()
     }
 }

@@ -5,59 +5,13 @@ use std::path::Path;
 
 use clap::{Arg, Command};
 use grapevine_config::file::key;
+use grapevine_config::flag_groups::in_order;
 use grapevine_config::go_flags::default_anywhere;
 
 use crate::cli::linked;
 
 /// If this variable is set, the test writes the page instead of comparing it.
 const WRITE: &str = "WRITE_DOCS";
-
-/// Groups of a node's flags. A flag belongs to the first group that has a prefix of its name.
-const SUBJECTS: [(&str, &[&str]); 11] = [
-    ("Addresses", &["tcp-address", "http-address", "https-address", "broadcast-"]),
-    ("Storage", &["data-path", "durability", "sync-", "max-bytes-per-file", "max-disk-"]),
-    ("Replication", &["safety", "replica", "forget-after", "min-replicas", "repair-", "takeover-"]),
-    ("Gateway", &["gateway"]),
-    (
-        "Cluster",
-        &[
-            "gossip-",
-            "cluster-",
-            "init-grace",
-            "drain-",
-            "lookup",
-            "inactive-",
-            "tombstone-",
-            "topology-",
-        ],
-    ),
-    ("Authentication and TLS", &["auth-", "http-auth", "tls-", "acl-", "admin-"]),
-    (
-        "Messages",
-        &[
-            "msg-",
-            "max-msg-",
-            "max-req-",
-            "max-defer-",
-            "max-body-",
-            "max-once-",
-            "mem-queue-",
-            "policy-",
-        ],
-    ),
-    (
-        "Clients",
-        &["max-heartbeat-", "max-rdy-", "max-output-", "min-output-", "output-", "max-channel-"],
-    ),
-    ("Compression", &["deflate", "max-deflate-", "snappy"]),
-    ("Metrics and logging", &["statsd-", "e2e-", "max-metrics-", "log-"]),
-    ("Others", &[""]),
-];
-
-fn subject(flag: &str) -> usize {
-    let fits = |(_, names): &(&str, &[&str])| names.iter().any(|name| flag.starts_with(name));
-    SUBJECTS.iter().position(fits).expect("every name begins with nothing")
-}
 
 /// The text in backticks, or nothing if it is empty.
 fn code(text: &str) -> String {
@@ -79,12 +33,9 @@ fn row(arg: &Arg) -> String {
 fn table(command: &Command) -> String {
     let mut text =
         "| Flag | Key in the config file | Default | Meaning |\n|---|---|---|---|\n".to_owned();
-    let mut args: Vec<&Arg> = command.get_arguments().collect();
-    args.sort_by_key(|arg| arg.get_long());
-
-    for (number, (title, _)) in SUBJECTS.iter().enumerate() {
-        let of_subject = |arg: &&&Arg| subject(arg.get_long().unwrap_or_default()) == number;
-        let rows: String = args.iter().filter(of_subject).map(|arg| row(arg)).collect();
+    for group in in_order(command).chunk_by(|a, b| a.get_help_heading() == b.get_help_heading()) {
+        let title = group[0].get_help_heading().unwrap_or_default();
+        let rows: String = group.iter().map(|arg| row(arg)).collect();
         write!(text, "| **{title}** | | | |\n{rows}").expect("a String takes everything");
     }
     text

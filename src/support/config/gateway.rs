@@ -59,6 +59,7 @@ fn shared_flags() -> Vec<Arg> {
 /// Options of a gateway without a node: where the nodes are, and the flags of a node's client port.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "gateway", args = shared_flags())]
+#[command(before_help = "grapevine gateway -lookupd-http-address=n1:4161")]
 #[command(mut_arg("log_prefix", |arg| arg.default_value("[gateway] ")))]
 pub struct GatewayOptions {
     /// The flags that all servers have.

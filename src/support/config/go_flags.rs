@@ -8,6 +8,8 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
 
+use crate::flag_groups::in_order;
+
 /// Defaults that depend on the machine, in words for texts that are read on other machines.
 const OF_THE_MACHINE: [(&str, &str); 2] =
     [("broadcast-address", "the hostname"), ("node-id", "made from the hostname")];
@@ -111,16 +113,27 @@ fn parsed<T: Parser>(flags: &[(String, String)]) -> Result<T, clap::Error> {
     matches.and_then(|mut matches| T::from_arg_matches_mut(&mut matches))
 }
 
-/// The text Go's `flag` package prints for `-help`, after one line with the program's name.
+/// The text Go's `flag` package prints for `-help`, after one line with the program's name. It also
+/// has the command's examples and the headings of its flags, where these exist.
 pub fn usage(command: &Command) -> String {
-    let mut flags: Vec<&Arg> = command.get_arguments().collect();
-    flags.sort_by_key(|arg| arg.get_long());
     let mut text = format!("Usage of {}:\n", command.get_name());
-    for arg in flags {
-        let kind = if is_switch(arg) { "" } else { kind(arg) };
-        let name = format!("  -{} {kind}", arg.get_long().unwrap_or_default());
-        let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
-        text.push_str(&format!("{}\n    \t{help}{}\n", name.trim_end(), default(arg)));
+    if let Some(examples) = command.get_before_help() {
+        text.push_str("\nExamples:\n");
+        for example in examples.to_string().lines() {
+            text.push_str(&format!("  {example}\n"));
+        }
+    }
+    let flags = in_order(command);
+    for group in flags.chunk_by(|a, b| a.get_help_heading() == b.get_help_heading()) {
+        if let Some(heading) = group[0].get_help_heading() {
+            text.push_str(&format!("\n{heading}:\n"));
+        }
+        for arg in group {
+            let kind = if is_switch(arg) { "" } else { kind(arg) };
+            let name = format!("  -{} {kind}", arg.get_long().unwrap_or_default());
+            let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+            text.push_str(&format!("{}\n    \t{help}{}\n", name.trim_end(), default(arg)));
+        }
     }
     if let Some(more) = command.get_after_help() {
         text.push_str(&format!("\n{more}\n"));

@@ -9,6 +9,7 @@
 mod address;
 pub mod file;
 mod file_stamp;
+pub mod flag_groups;
 mod gateway;
 pub mod go_flags;
 mod go_pattern;
@@ -51,7 +52,7 @@ pub use parse::{Basics, GivenFlags, Invocation, OptionsError, ServerOptions};
 pub use pattern::{BadPattern, pattern};
 pub use replicas::ReplicasRule;
 pub use safety::Safety;
-pub use secret_flag::{SecretFlag, flag_or_variable};
+pub use secret_flag::{SecretFlag, flag_or_variable, variable};
 pub use seek_target::seek_target;
 pub use text_file::read_text;
 pub use validate::{auth_file_without_effect, one_kind, validate_http_auth};

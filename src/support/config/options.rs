@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Command, CommandFactory as _, Parser};
 
+use super::flag_groups;
 use super::values::{count, duration, integer, port, size};
 use super::{
     Address, Basics, Durability, GossipOptions, Live, LogFormat, ReplicasRule, Safety,
@@ -312,7 +313,16 @@ pub struct Options {
     pub live: Arc<Live>,
 }
 
+const EXAMPLES: &str = "\
+grapevine nsqd -safety=machine -gateway -data-path=/var/lib/grapevine
+grapevine nsqd -safety=machine -gateway -data-path=/var/lib/grapevine -gossip-seed-address=n1:4162
+grapevine nsqd -config=/etc/grapevine/grapevine.toml";
+
 impl ServerOptions for Options {
+    fn described() -> Command {
+        flag_groups::grouped(Self::command(), flag_groups::OF_NODE).before_help(EXAMPLES)
+    }
+
     fn log_format(&self) -> LogFormat {
         self.log_format
     }

@@ -157,9 +157,14 @@ pub trait ServerOptions: Parser {
         Words::split(&Self::command(), args).map_or(Vec::new(), |words| words.rest)
     }
 
+    /// The flags as the help presents them.
+    fn described() -> clap::Command {
+        Self::command()
+    }
+
     /// The text of `-help`: every flag, its type, its meaning and its default.
     fn usage() -> String {
-        go_flags::usage(&Self::command())
+        go_flags::usage(&Self::described())
     }
 }
 

@@ -77,7 +77,11 @@ pub fn flag_or_variable(
 }
 
 /// The value of an environment variable. An empty one counts as not set.
-pub(super) fn variable(name: &str) -> Result<Option<String>, String> {
+///
+/// # Errors
+///
+/// The value is not UTF-8.
+pub fn variable(name: &str) -> Result<Option<String>, String> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     value.map(|value| value.into_string().map_err(|_| format!("{name} is not UTF-8"))).transpose()
 }

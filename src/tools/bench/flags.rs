@@ -18,12 +18,8 @@ const BATCH_BYTES_MAX: u64 = 64 << 20;
 /// Minimum write timeout. A server with a busy disk can stop reading for a while.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-const TRY: &str = "To try it, with a node for this alone:
-  grapevine nsqd -data-path=\"$(mktemp -d)\" & sleep 1; grapevine bench; kill $!";
-
 /// What is measured, and how.
 #[derive(Clone, Debug, Parser)]
-#[command(after_help = TRY)]
 pub struct BenchFlags {
     /// HTTP address of the server, any nsqd
     #[arg(long, value_name = "string", default_value = "127.0.0.1:4151")]
