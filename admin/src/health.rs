@@ -1,4 +1,4 @@
-//! What is wrong in a cluster, each thing as one sentence with its cause.
+//! What is wrong in a cluster, each thing in whole sentences with its cause.
 //!
 //! Each node has a [`Report`] about itself. [`Health::of`] judges the reports of all nodes. The
 //! pages, `grapevine status`, `/health/cluster` and the metric of the alerts show its result.
@@ -31,8 +31,8 @@ pub use self::kind::{Kind, Level};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
 pub use self::protection::Protection;
 pub use self::report::{
-    Absent, Backlog, Blocking, Disk, Down, Failing, HomeState, Loading, OwnTrouble, Queue,
-    ReplicationFactors, Report, ReportedBacklog, Resources,
+    Absent, Backlog, Blocking, Disk, Down, Failing, HomeState, HttpPublisher, Loading, OwnTrouble,
+    Queue, ReplicationFactors, Report, ReportedBacklog, Resources,
 };
 pub use self::stops::{RESTART_SECONDS_MAX, Stop, StopStage};
 use crate::words::Clock;
@@ -56,16 +56,20 @@ pub struct Trouble {
     pub channel: String,
     /// The messages that it concerns, as far as known.
     pub messages: u64,
+    /// The id of the message that fails or blocks its key; empty for other kinds.
+    #[serde(skip)]
+    pub message_id: String,
 }
 
 impl Trouble {
     fn of_nodes(kind: Kind, nodes: Vec<String>, text: String) -> Self {
-        let (topic, channel) = Default::default();
+        let (topic, channel, message_id) = Default::default();
         let advice = match &nodes[..] {
             [node, ..] => kind.advice().replace("NODE", node),
             [] => kind.advice().to_owned(),
         };
-        Self { level: kind.level(), kind, text, advice, nodes, topic, channel, messages: 0 }
+        let level = kind.level();
+        Self { level, kind, text, advice, nodes, topic, channel, messages: 0, message_id }
     }
 
     /// Whether it concerns a topic or any of its channels; with `channel`, that one.
@@ -81,7 +85,7 @@ pub struct Health {
     /// Whether there are notices at most.
     #[serde(rename = "well")]
     pub is_well: bool,
-    /// One line that says what new messages survive, and how many messages are on one disk.
+    /// One line that says what new messages survive, and how many messages have no replica.
     pub survives: String,
     /// The worst first.
     pub troubles: Vec<Trouble>,
@@ -105,13 +109,14 @@ impl Health {
         troubles.extend(queues::judge(heard, clock));
         troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));
         let is_well = troubles.iter().all(|it| it.level == Level::Notice);
+        let stopped = Vec::from_iter(stops.with_messages(heard).cloned());
         Self {
             is_well,
-            survives: protection::summary(heard),
+            survives: protection::summary(heard, total_backlog(&nodes, &stopped)),
             troubles,
             nodes,
             homes: homes::list(heard),
-            stopped: stops.with_messages(heard).cloned().collect(),
+            stopped,
         }
     }
 
@@ -119,4 +124,15 @@ impl Health {
     pub fn node(&self, name: &str) -> Option<&NodeHealth> {
         self.nodes.iter().find(|it| it.row.address == name)
     }
+}
+
+/// The messages of all nodes, also of those that are down or stopped.
+fn total_backlog(nodes: &[NodeHealth], stopped: &[Stop]) -> Backlog {
+    let at_stopped_nodes = stopped.iter().map(|stop| stop.only_here).sum();
+    let mut total = Backlog { unfinished: at_stopped_nodes, only_here: at_stopped_nodes };
+    for backlog in nodes.iter().filter_map(|node| node.backlog) {
+        total.unfinished += backlog.unfinished;
+        total.only_here += backlog.only_here;
+    }
+    total
 }

@@ -28,6 +28,7 @@ mod outcome;
 mod overview;
 mod policies;
 mod publishers;
+mod remedies;
 mod replay;
 mod replicas;
 mod topic;

@@ -1,6 +1,6 @@
 //! Numbers, names and times as people read them. `grapevine-format` has the numbers.
 
-pub use grapevine_format::{count, counted, lasted, latency, listed, rate, size};
+pub use grapevine_format::{bracketed, count, counted, lasted, latency, listed, rate, size};
 use jiff::civil::Time;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
@@ -68,6 +68,30 @@ impl Clock {
         };
         format!("{day}{}", time.strftime(format))
     }
+}
+
+/// A number with its noun and the verb that agrees: `1 message is`, `2 messages are`.
+pub fn counted_are(number: u64, what: &str) -> String {
+    format!("{} {}", counted(number, what), if number == 1 { "is" } else { "are" })
+}
+
+/// `1 message has`, `2 messages have`.
+pub fn counted_have(number: u64, what: &str) -> String {
+    format!("{} {}", counted(number, what), if number == 1 { "has" } else { "have" })
+}
+
+/// A text in the style of a log line, with the capital and the full stop of a sentence.
+pub fn sentence(text: &str) -> String {
+    let mut sentence = text.to_owned();
+    // A name, a path or a setting at the start must keep its spelling.
+    let first_word = text.split(' ').next().unwrap_or_default();
+    if !text.is_empty() && first_word.bytes().all(|byte| byte.is_ascii_lowercase()) {
+        sentence[..1].make_ascii_uppercase();
+    }
+    if !sentence.ends_with('.') {
+        sentence.push('.');
+    }
+    sentence
 }
 
 /// `text`, escaped for an address.

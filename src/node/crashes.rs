@@ -47,7 +47,8 @@ impl Crashes {
     pub(crate) fn trouble(&self, now: u64) -> Option<String> {
         let recent = self.0.get()?.iter().filter(|at| now.abs_diff(**at) < WINDOW_SECONDS).count();
         (recent >= CRASHES_MIN).then(|| {
-            format!("has crashed or was killed {recent} times within {}", lasted(WINDOW_SECONDS))
+            let window = lasted(WINDOW_SECONDS);
+            format!("The node has crashed or was killed {recent} times within {window}.")
         })
     }
 }

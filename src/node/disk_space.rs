@@ -151,7 +151,7 @@ impl DiskSpace {
     /// The end of a trouble about disk space. A backup keeps the files of finished messages.
     pub(crate) fn advice(&self) -> &'static str {
         match self.has_backup.load(Ordering::Relaxed) {
-            true => "; grapevine backup -remove frees the space of its backup",
+            true => " Its backup takes space too, which `grapevine backup -remove` frees.",
             false => "",
         }
     }

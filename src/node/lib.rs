@@ -18,6 +18,7 @@ mod handles;
 mod health;
 mod history;
 mod http;
+mod http_publishers;
 mod import;
 mod listener;
 mod lookup;

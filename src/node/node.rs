@@ -19,6 +19,7 @@ use crate::forward::Forwarder;
 use crate::gateway::Gateway;
 use crate::handles::Handles;
 use crate::history::History;
+use crate::http_publishers::HttpPublishers;
 use crate::lookup::LookupServer;
 use crate::peer_reports::PeerReports;
 use crate::registry::Registry;
@@ -52,6 +53,7 @@ pub struct Node {
     pub(crate) handles: Arc<Handles>,
     pub(crate) crashes: Crashes,
     pub(crate) history: History,
+    pub(crate) http_publishers: HttpPublishers,
     /// The files of the backup that was last fetched, so that not every piece lists them again.
     pub(crate) backup_files: Mutex<Option<Arc<BackupFiles>>>,
 }
@@ -82,6 +84,7 @@ impl Node {
             crashes: Crashes::default(),
             backup_files: Mutex::default(),
             history: History::new(&registry),
+            http_publishers: HttpPublishers::default(),
             registry,
             options,
         }
@@ -90,12 +93,14 @@ impl Node {
     /// Passes on the statistics that a round of checkpoints has left.
     pub(crate) fn after_round(&self) {
         self.peer_reports.review();
+        self.http_publishers.forget_idle(self.registry.clock().moment());
         self.history.sample(&self.registry, self.registry.clock().now());
     }
 
     /// What other nodes are told while this one loads its topics.
     pub(crate) fn loading(&self) -> Loading {
-        let starting = OwnTrouble { kind: Kind::Starting, text: self.registry.startup().text() };
+        let starting =
+            OwnTrouble { kind: Kind::Starting, text: self.registry.startup().sentence() };
         let mut troubles = vec![starting];
         if let Some(text) = self.crashes.trouble(unix_seconds()) {
             troubles.push(OwnTrouble { kind: Kind::Crashes, text });

@@ -79,6 +79,14 @@ impl Startup {
         tokio::time::timeout(max, is_over.wait_for(|is_over| *is_over)).await.is_ok()
     }
 
+    /// The progress for an operator.
+    pub(crate) fn sentence(&self) -> String {
+        match self.text().split_once(": ") {
+            Some((_, progress)) => format!("The node is starting, with {progress}."),
+            None => "The node is starting.".to_owned(),
+        }
+    }
+
     /// Describes the progress.
     pub(crate) fn text(&self) -> String {
         let done = self.done.load(Ordering::Relaxed);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use grapevine_admin::health::{Absent, Backlog, Health, Selection, SurveyedNode};
-use grapevine_admin::words::{counted, escaped};
+use grapevine_admin::words::{counted, counted_are, escaped};
 use grapevine_config::did_you_mean;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MemberState, SeekDocument};
@@ -34,10 +34,10 @@ pub struct DrainFlags {
     /// end the drain: the node accepts publishes again
     #[arg(long)]
     undo: bool,
-    /// return when the node is empty
+    /// wait until the node is empty, and can be stopped
     #[arg(long)]
     wait: bool,
-    /// the node stops when it is empty
+    /// let the node exit when it is empty
     #[arg(long)]
     exit_when_empty: bool,
 }
@@ -163,21 +163,16 @@ async fn forget(
     let mut heard = survey::all_nodes(Vec::new(), members);
     survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Page).await;
     let Gone { id, name, backlog } = Gone::find(&heard, members, name)?;
-    let cost = backlog.map_or(
-        "it did not report how many messages it had".to_owned(),
-        |Backlog { unfinished, only_here }| {
-            let replicated = unfinished.saturating_sub(only_here);
-            format!(
-                "it alone has {}, and other nodes serve replicas of {replicated}",
-                counted(only_here, "message")
-            )
-        },
-    );
+    let cost = match backlog.map(|it| it.only_here) {
+        None => "It is not known whether it had messages without a replica".to_owned(),
+        Some(0) => "It had no messages without a replica".to_owned(),
+        Some(messages) => format!("{} stored only on its disk", counted_are(messages, "message")),
+    };
 
     let nodes = nodes_up(members);
     change_flags.confirm(
         "",
-        &format!("{} will stop waiting for {name}; {cost}", counted(nodes.len(), "node")),
+        &format!("{} will stop waiting for {name}. {cost}", counted(nodes.len(), "node")),
     )?;
     let mut changed = Vec::new();
     let mut refused = Vec::new();
@@ -188,9 +183,9 @@ async fn forget(
             None => changed.push(node),
         }
     }
-    let would = if change_flags.dry_run { "would be " } else { "" };
-    change_flags
-        .say(&format!("{name}: {would}forgotten by {}; {cost}\n", counted(changed.len(), "node")));
+    let is = if change_flags.dry_run { "would be" } else { "is now" };
+    let by = counted(changed.len(), "node");
+    change_flags.say(&format!("{name} {is} forgotten by {by}. {cost}.\n"));
     if !change_flags.dry_run
         && !changed.is_empty()
         && let Some(warning) = wait_for_repairs(&change_flags.node, &name).await?
@@ -224,8 +219,11 @@ struct Retained {
 impl Drain {
     /// What the drain waits for.
     fn progress(&self) -> String {
-        let left = format!("{} left", counted(self.unfinished, "message"));
-        Vec::from_iter([left].into_iter().chain(self.waits_for.iter().cloned())).join("; ")
+        let left = format!("The node has {} left.", counted(self.unfinished, "message"));
+        match self.waits_for.is_empty() {
+            true => left,
+            false => format!("{left} The drain waits because {}.", self.waits_for.join(", and ")),
+        }
     }
 
     /// The warning that too few nodes remain.
@@ -263,7 +261,7 @@ pub fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
                 .confirm("", "no other node accepts messages, so all publishers will be refused")?;
         }
         let (path, wording) = match (flags.undo, flags.exit_when_empty) {
-            (true, _) => ("/undrain", "taking messages"),
+            (true, _) => ("/undrain", "accepting messages again"),
             (false, true) => ("/drain?exit_when_empty=true", "draining"),
             (false, false) => ("/drain", "draining"),
         };
@@ -284,7 +282,7 @@ pub fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
             let mut warnings = wait_until_empty(&servers, &node).await?.warnings();
             warnings.retain(|warning| !first_warnings.contains(warning));
             warn(&warnings);
-            change_flags.say(&format!("{node}: empty\n"));
+            change_flags.say(&format!("{node} is empty, and can be stopped.\n"));
         }
         Ok(())
     }))

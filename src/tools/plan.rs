@@ -48,9 +48,10 @@ impl Wording {
     ) -> String {
         match self {
             Self::Plain(done) => format!("{node}: {would}{done}\n"),
-            Self::Moving(done) => format!("{node}: {would}{done}: {made}\n"),
+            Self::Moving(done) => format!("{node}: {would}{done}: {}\n", moved(made)),
             Self::Keeping(done) => {
-                format!("{node}: {would}{done}: {} unfinished\n", preview.waiting)
+                let messages = counted(preview.waiting, "unfinished message");
+                format!("{node}: {would}{done}, with {messages}\n")
             }
             Self::Letters(done) => format!(
                 "{node}: {would}{done}: {}\n",
@@ -58,6 +59,17 @@ impl Wording {
             ),
         }
     }
+}
+
+/// What a change does to messages.
+fn moved(counts: &SeekDocument) -> String {
+    let dropped = counted(counts.dropped, "message");
+    if counts.again == 0 && counts.waiting == 0 {
+        return format!("{dropped} dropped");
+    }
+    let again = counted(counts.again, "message");
+    let waiting = counted(counts.waiting, "message");
+    format!("{again} redelivered, {dropped} dropped, {waiting} waiting")
 }
 
 impl ChangeFlags {

@@ -67,7 +67,7 @@ mod tests {
         let queues = [None, Some("billing")].map(|channel| (QueueName::new("orders", channel), 0));
         let queues = Depths::from(queues);
         for (patterns, said) in [
-            ("topic = 'ord*'", "(ord*) matches orders, orders/billing\n"),
+            ("topic = 'ord*'", "(ord*) matches orders and orders/billing\n"),
             ("topic = '*'\nchannel = '*'", "(*/*) matches orders/billing\n"),
             ("topic = 'Orders'", "matches no existing queue; did you mean orders?\n"),
             ("topic = 'orders'\nchannel = 'biling'", "queue; did you mean billing?\n"),

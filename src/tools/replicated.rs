@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use grapevine_admin::health::{Denial, Kind, Report, Selection, SurveyedNode};
-use grapevine_admin::words::{counted, listed};
+use grapevine_admin::words::{counted_have, listed};
 use grapevine_protocol::documents::{Member, MembersDocument};
 use grapevine_remote::fan_out::Timeout;
 use grapevine_remote::servers::{Servers, Unanswered};
@@ -81,25 +81,26 @@ impl Shortfall {
         let mut parts = Vec::new();
         if self.lacks_replicas() {
             let messages = match self.messages {
-                0 => "messages".to_owned(),
-                count => counted(count, "message"),
+                0 => "Some messages have".to_owned(),
+                count => counted_have(count, "message"),
             };
-            parts.push(format!("{messages} with fewer replicas than configured"));
+            parts.push(format!("{messages} fewer replicas than configured."));
         }
         if self.lacks_nodes {
-            parts.push("too few nodes are reachable or have disk space".to_owned());
+            parts.push("Too few nodes are reachable and have disk space.".to_owned());
         }
         if self.holds_back {
-            parts.push("a node holds messages back; `grapevine status` names it".to_owned());
+            parts.push("A node holds messages back, and `grapevine status` names it.".to_owned());
         }
         if self.is_cut_off {
-            parts.push("a node is alone; check its seeds and its gossip key".to_owned());
+            parts.push("A node is alone, so check its seeds and its gossip key.".to_owned());
         }
         if !self.away.is_empty() {
-            let names = listed(&Vec::from_iter(self.away.iter().cloned()), NAMES_MAX);
-            parts.push(format!("away or not ready: {names}"));
+            let names = listed(&self.away, NAMES_MAX);
+            let verb = if self.away.len() == 1 { "is" } else { "are" };
+            parts.push(format!("{names} {verb} down, stopped or still starting."));
         }
-        parts.join("; ")
+        parts.join(" ")
     }
 }
 
@@ -138,7 +139,7 @@ pub(super) async fn wait_for_cluster(any: &AnyNode, timeout: Duration) -> Result
             }
             Some(obstacle) => {
                 clean_polls = 0;
-                progress.report(&format!("waiting: {obstacle}"));
+                progress.report(&format!("Waiting: {obstacle}"));
             }
         }
         if clean_polls == CLEAN_POLLS {
@@ -174,7 +175,7 @@ pub(super) async fn wait_for_repairs(
             return Ok(Some(shortfall.sentence()));
         }
         if is_copying {
-            progress.report(&format!("waiting: {}", shortfall.sentence()));
+            progress.report(&format!("Waiting: {}", shortfall.sentence()));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

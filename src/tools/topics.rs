@@ -87,7 +87,7 @@ impl Rows {
         if self.0.is_empty() {
             return "There are no topics.\n".to_owned();
         }
-        let head = ["queue", "depth", "in flight", "deferred", "connections", "nodes", ""];
+        let head = ["queue", "waiting", "in flight", "deferred", "connections", "nodes", ""];
         let mut lines = vec![head.map(str::to_owned).to_vec()];
         for row in self.0.values() {
             lines.push(row.cells());

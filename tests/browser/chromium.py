@@ -132,7 +132,7 @@ class Browser:
 
     def troubles(self):
         """The lines about the health of the cluster."""
-        return self.all(".health li")
+        return self.all(".health .what, .health .well")
 
     def rows(self):
         """The names of the rows of the first table, or on the first page those of the topics."""

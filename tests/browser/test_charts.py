@@ -31,6 +31,7 @@ return [
 ].map(([one]) => one.textContent);
 """
 LINES = "return [...document.querySelector('.plot').querySelectorAll('.line')].map(one => one.getAttribute('d'))"
+OUTAGE = "return parseFloat(document.querySelector('.plot .outage').getAttribute('width'))"
 LABELS = "return [...document.querySelector('.plot').querySelectorAll(arguments[0])].map(one => one.textContent)"
 
 
@@ -77,7 +78,8 @@ def test_charts_have_axes_and_marks_in_every_look(admin, nodes, browser, span, m
     restarted = nodes[1].http
     assert [re.sub(r".*:\d\d \S+ ", "", line, count=1) for line in browser.all(".events li")[:3]] == [
         "orders/billing was resumed", "Policies were changed by <b>ann</b> at n1", "orders/billing was paused"]
-    browser.shows(f"{restarted} started", f"{restarted} became unreachable", f"{restarted} is missing from")
+    browser.shows(f"{restarted} started", f"{restarted} became unreachable", f"leave out {restarted} from")
+    assert browser.run(OUTAGE) == pytest.approx(3, abs=0.5), "only the outage is red"
     assert len(browser.run(LABELS, ".mark")) == 5
     for size in DESKTOP, PHONE:
         browser.look(size)
@@ -102,7 +104,8 @@ def test_a_pointer_shows_the_values_of_all_charts_and_what_is_missing(admin, nod
 def test_a_touch_shows_values_that_stay_and_fit_the_phone(admin, nodes, browser):
     browser.look(PHONE, "dark")
     browser.open(admin, f"/nodes/{nodes[1].http}")
-    for part, text in (0.1, "Waiting: no data"), (0.49, "was paused"), (0.6, "Policies"), (0.99, "Waiting: 7"):
+    # The charts begin with the node's first event, at 17 % of the hour.
+    for part, text in (0.01, "Waiting: no data"), (0.39, "was paused"), (0.52, "Policies"), (0.99, "Waiting: 7"):
         browser.touch(**browser.run(PLACE, part))
         browser.wait(lambda text=text: text in tip(browser), f"has {text}")
         assert not browser.run(MISPLACED, PHONE[0])
@@ -126,9 +129,9 @@ def test_keys_move_through_a_chart_and_fresh_figures_leave_the_cursor(admin, unw
 def test_a_stock_nsqd_is_missing_and_not_zero(unwatched, nodes, browser):
     with closing(Recorded(unwatched.nodes[1], None)) as stock, closing(Admin([nodes[0], stock])) as admin:
         browser.open(admin, "/history")
-        browser.shows(f"{stock.http} is missing. A stock nsqd keeps no history.")
-        solid, dashed = browser.run(LINES)
-        assert dashed and not solid
+        browser.shows(f"The charts leave out {stock.http}. A stock nsqd keeps no history.")
+        assert all(browser.run(LINES))
+        assert browser.run("return document.querySelector('.plot .partial').getAttribute('width')") == "100.00%"
         browser.open(admin, f"/nodes/{stock.http}")
         browser.shows("keeps no history")
         assert not browser.all(".chart")
@@ -158,6 +161,6 @@ def test_nodes_remember_what_happened_while_no_page_was_open(unwatched, browser)
     browser.open(first, CHANNEL)
     browser.wait(lambda: browser.all(".reading")[0] == "Waiting 10", "has the sum")
     assert sum(line.endswith("orders/billing was paused") for line in browser.all(".events li")) == 1
-    assert browser.run(LABELS, ".note") == ["No data"]
+    assert len(browser.run(LABELS, ".time")) < 6, "the charts of a young cluster have only its minutes"
     second.kill()
-    browser.shows(f"{second.http} is missing. A node that does not answer")
+    browser.shows(f"The charts leave out {second.http}. A node that does not answer")

@@ -24,9 +24,10 @@ TIME = r"\d\d:\d\d(:\d\d)? \S+"
 # A drain hands all over within seconds, except the topic of which a consumer holds a message. Its tests come first,
 # while gossip notices the death.
 TROUBLES = {
-    "drained": ("{last}: draining, .*; 13 left", "draining, 13 left", "All 3 members see each other"),
-    "killed": ("{last} is down since .*; 15 messages wait there", "down", "1 of 3 members down"),
-    "cut": ("network partition since .*{last}", "partitioned", "1 of 3 members partitioned"),
+    "drained": ("{last}: The node is draining, .* 13 messages left", "draining, 13 messages left",
+                "All 3 members see each other"),
+    "killed": ("{last} has been down since .* 15 messages are stored only there", "down", "1 of 3 members is down"),
+    "cut": ("A network partition has split .*{last}", "partitioned", "1 of 3 members is partitioned"),
 }
 
 
@@ -90,7 +91,7 @@ def site(sites, request):
 
     def is_seen():
         lines = [one["text"] for one in site.health()["troubles"]]
-        return site.is_named(lines) and any(line.startswith(f"orders/audit: {idle} wait") for line in lines)
+        return site.is_named(lines) and any(line.startswith(f"orders/audit: {idle} messages") for line in lines)
 
     idle = 20 if site.trouble == "killed" else 30
     wait(is_seen, "the trouble is seen", state=site.health)
@@ -116,16 +117,16 @@ def test_the_first_page_names_each_cause_and_leads_to_it(site, browser):
     check(browser, site, "drained", checks.ALL_LOOKS)
     lines, count = browser.troubles(), len(site.reached)
     assert site.is_named(lines)
-    assert any(re.match(r"mails/smtp: \d dead letters since", line) for line in lines)
+    assert any(re.match(r"mails/smtp: The channel has \d dead letters", line) for line in lines)
     assert browser.row("orders")["Waiting"] == str(12 * count)
     assert browser.heading() == ("4 topics on 3 nodes" if count == 3 else "4 topics on 2 of 3 nodes")
     assert (f"These statistics leave out {site.last.http}" in browser.text()) == (count == 2)
     browser.look(PHONE)
     assert browser.run("return document.querySelector('.figures').getBoundingClientRect().bottom") < PHONE[1]
-    assert "dead letters since" not in browser.text() or "dead letters since" in lines[0], "troubles fold"
+    assert "The oldest is from" not in browser.text() or "The oldest is from" in lines[0], "troubles fold"
     browser.look()
-    links = browser.all(".health li a")
-    browser.press(*(link for link in links if link.endswith("where no consumer is connected")))
+    links = browser.all(".health .what > a")
+    browser.press(*(link for link in links if link.endswith("where no consumer is connected.")))
     browser.shows("No consumers")
     assert browser.heading() == "audit"
 
@@ -191,7 +192,8 @@ def test_dead_letters_are_returned_and_dropped_one_by_one(site, browser):
 
     count = 2 * len(site.reached)
     go(browser, site, "/topics/mails/smtp")
-    browser.press(f"Dead letters ({count})")
+    browser.shows(f"Dead letters ({count})")
+    browser.press("Open the dead letters")
     browser.shows(f"{count} dead letters, the newest first")
     check(browser, site, "killed")
     tick_first()
@@ -213,7 +215,7 @@ def test_replay_counts_first(site, browser):
     browser.shows(f"to be redelivered: {again}", "dropped permanently: 0", "have messages back to")
     check(browser, site, "drained")
     browser.press("Replay")
-    browser.shows(f"To be redelivered: {again}. Dropped: 0.")
+    browser.shows(f"The replay redelivers {again} messages and drops no messages")
     assert ("1 node is down, and will apply this" in browser.text()) == (site.trouble != "drained")
 
 
@@ -260,9 +262,10 @@ def finish_the_drain(site, browser):
 
 def replace_the_node(site, browser):
     dead = site.last.http
-    go(browser, site, "/nodes")
-    browser.press(f"Forget {dead}…")
-    browser.shows("Only its disk has 15 messages.")
+    go(browser, site, "")
+    assert browser.all(".health .error .level") == ["Error"] and "members forget" not in browser.text()
+    browser.press(f"Forget this node {dead}…")
+    browser.shows("15 messages are stored only on its disk.")
     browser.press("Forget it")
     browser.shows("The node is forgotten.", "2 nodes")
     assert dead not in browser.text()
@@ -273,6 +276,6 @@ def replace_the_node(site, browser):
 def mend_the_network(site, browser):
     site.cluster.cut()
     browser.open(site.proxy, "/cluster")
-    browser.shows(f"{site.last.http} is down or unreachable")
+    browser.shows("down or unreachable")
     machines.heal()
     browser.shows("All 3 members see each other", "went down")

@@ -60,7 +60,7 @@ def install() -> None:
     shell(f"helm install nsq {CHART} --wait")
     # Without waiting: this is the manual's next command.
     pods.expect_one_cluster(THREE)
-    expect(pods.status(THREE[0]).startswith("3 nodes, all well"), "the cluster is not complete")
+    expect(pods.status(THREE[0]).startswith("The cluster has 3 nodes, all well"), "the cluster is not complete")
     clients.create_channels((pods.address_of(THREE[0]), 4151), CHANNELS)
     with consuming(), publishing():
         expect_progress(ledger)

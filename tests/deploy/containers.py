@@ -85,7 +85,7 @@ def replace_the_compose_file_of_nsq() -> None:
 
 
 def wait_until_well() -> None:
-    wait_for("all is well", lambda: shell(f"{COMPOSE} exec node1 /grapevine status").startswith("3 nodes, all well"))
+    wait_for("all is well", lambda: "3 nodes, all well" in shell(f"{COMPOSE} exec node1 /grapevine status"))
 
 
 def start_three_nodes_behind_haproxy() -> None:

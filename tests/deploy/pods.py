@@ -38,7 +38,7 @@ def status(pod: str) -> str:
 def wait_until_well(pods: list[str]) -> None:
     def is_well() -> bool:
         expect_one_cluster(pods)
-        return status(pods[0]).startswith(f"{len(pods)} nodes, all well")
+        return status(pods[0]).startswith(f"The cluster has {len(pods)} nodes, all well")
 
     wait_for(f"{len(pods)} nodes are well", is_well)
 

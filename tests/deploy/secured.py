@@ -83,7 +83,7 @@ def under_load() -> AbstractContextManager[None]:
 
 def wait_until_well() -> None:
     """The command gets its CA, certificate and secret from the pod."""
-    wait_for("3 nodes are well", lambda: pods.status(PODS[0]).startswith("3 nodes, all well"))
+    wait_for("3 nodes are well", lambda: pods.status(PODS[0]).startswith("The cluster has 3 nodes, all well"))
 
 
 def expect_refusal(words: str, action: Callable[[], object]) -> None:

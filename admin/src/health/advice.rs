@@ -7,64 +7,81 @@ impl Kind {
     /// `QUEUE` and `ID`.
     pub const fn advice(self) -> &'static str {
         match self {
-            Self::Split => "Repair the network between the groups. They join again by themselves.",
-            Self::Down => {
-                "Start the node. If it is gone for good, run `grapevine members forget NODE`."
+            Self::Split => {
+                "Repair the network between the groups. The nodes then reconnect by themselves."
             }
-            Self::NoAnswer => "Check the process of the node, and the way to its HTTP port.",
+            Self::Down | Self::HomeIncomplete => {
+                "Start the node. If it will not return, run `grapevine members forget NODE`."
+            }
+            Self::NoAnswer => "Check that the node runs, and that its HTTP port can be reached.",
             Self::Stopped => {
-                "Start the node with its data. To give its messages up, run `grapevine \
-                 members forget NODE`."
+                "Start the node with its data. If you accept the loss of these messages, run \
+                 `grapevine members forget NODE`."
             }
-            Self::Seeds => "Correct the seed, start it, or remove it from the list.",
+            Self::Seeds => {
+                "Correct the seed's address, start the seed, or remove it from the list."
+            }
             Self::Storage => {
-                "If the disk is full, consume messages to free space. Otherwise repair it."
+                "If the disk is full, consume messages to free space. Otherwise repair the disk."
             }
             Self::DiskBound | Self::DiskLow => {
                 "Consume messages, or give the node more disk space."
             }
             Self::TooFewNodes => {
-                "Start the nodes that `grapevine status -wait` names, add nodes, or ask for fewer \
-                 replicas."
+                "Start the nodes that `grapevine status -wait` names, add nodes, or lower the \
+                 replication factor."
             }
-            Self::Alone => "Start more nodes, or ask for fewer replicas.",
+            Self::Alone => "Start more nodes, or lower the replication factor.",
             Self::AllDraining => "Add a node, or end a drain with `grapevine drain -undo NODE`.",
-            Self::HomeWaits | Self::HomeIncomplete => {
-                "Start the named node, or check its disk and network."
+            Self::HomeWaits => {
+                "If a node is down, start it. Otherwise check the disks and the network."
             }
-            Self::GaveUp => "To get its messages, remove its node.id and gossip.*, and start it.",
+            Self::GaveUp => {
+                "To recover its messages, remove node.id and gossip.* from its data path, and \
+                 start it."
+            }
             Self::Certificate | Self::CertificateInvalid => {
                 "Renew the certificate, or replace the CA. Nodes reload both without a restart."
             }
-            Self::WrongKey => "Give that node the key file of this cluster.",
+            Self::WrongKey => "Give that node the gossip key file of this cluster.",
             Self::Network | Self::Link => {
-                "Open the ports between all nodes, and check their addresses."
+                "Open the ports between all nodes, and check the addresses that they advertise."
             }
             Self::Crashes => {
-                "Read the end of its log before each start, and check its memory limit."
+                "Read the last lines that the node logged before each crash, and check its memory \
+                 limit."
             }
-            Self::Clock => "Run a time service on every node.",
-            Self::Damaged => "Start the nodes with the other replicas, and check the disk.",
-            Self::Replicas => "Start the absent nodes, or free disk space on the others.",
+            Self::Clock => "Synchronise the clocks of all nodes, for example with NTP.",
+            Self::DiskSlow => "Check which other programs use the disk.",
+            Self::Starting | Self::Restart => "No action is needed.",
+            _ => self.advice_on_replicas(),
+        }
+    }
+
+    const fn advice_on_replicas(self) -> &'static str {
+        match self {
+            Self::Damaged => "Start the nodes that have the other replicas, and check the disk.",
+            Self::Replicas => "Start the nodes that are down, or free disk space on the others.",
             Self::ReplicasDiffer => {
-                "Give all nodes the same -replicas, or set the number in a policy."
+                "Give all nodes the same -replicas, or set the replication factor in a policy."
             }
             Self::SafetyDiffers => {
                 "Give all nodes the same -safety, and restart them one at a time."
             }
             Self::TwoNodes => "Add a third node.",
             Self::HeldBack => {
-                "Have them delivered. If nobody needs them, delete their topic afterwards."
+                "Send that request to the node. If nobody needs the messages, delete their topic \
+                 afterwards."
             }
-            Self::OlderBuild => "Upgrade the named nodes to 0.3.0.",
-            Self::OlderPolicies => "Upgrade the named nodes, or remove the new settings.",
-            Self::DiskSlow => "Check what else uses the disk.",
-            Self::Starting | Self::Restart => "Wait. This ends by itself.",
+            Self::OlderBuild => {
+                "Upgrade all nodes to 0.3.0 first, or stop all nodes before you upgrade them."
+            }
+            Self::OlderPolicies => "Upgrade those nodes, or remove the new settings.",
             Self::Draining => {
-                "Stop the node when `grapevine drain -wait NODE` returns, or end the drain with \
-                 `-undo`."
+                "Stop the node when `grapevine drain -wait NODE` returns. To keep the node, run \
+                 `grapevine drain -undo NODE`."
             }
-            Self::Paused => "Run `grapevine resume QUEUE` when consumers may go on.",
+            Self::Paused => "To deliver them, run `grapevine resume QUEUE`.",
             _ => self.advice_on_queue(),
         }
     }
@@ -72,35 +89,43 @@ impl Kind {
     const fn advice_on_queue(self) -> &'static str {
         match self {
             Self::Full | Self::Overflow => {
-                "Add consumers, or raise the limit with `grapevine policy`."
+                "Add consumers, or raise the limit with `grapevine policy edit`."
             }
-            Self::Expiring => "Add consumers, or raise message_ttl with `grapevine policy`.",
+            Self::Expiring => "Add consumers, or raise message_ttl with `grapevine policy edit`.",
             Self::Blocked => {
-                "Let a consumer finish the message, or run `grapevine dead make -id ID QUEUE`."
+                "Let a consumer finish the message, or make it a dead letter with \
+                 `grapevine dead make -id ID QUEUE`."
             }
             Self::AllFailing => {
-                "Read the logs of the consumers. Once they work, run `grapevine dead return QUEUE`."
+                "Find the cause in the consumers' logs. Once it is fixed, run \
+                 `grapevine dead retry QUEUE`."
             }
             Self::Failing => {
-                "Look at it with `grapevine peek -id ID QUEUE`, and set max_attempts in a policy."
+                "Inspect the message with `grapevine peek -id ID QUEUE`. To limit retries, set \
+                 max_attempts in a policy."
             }
             Self::NoConsumer | Self::NoChannel => {
-                "Start a consumer that uses a lookup or a gateway, or delete the queue."
+                "Start a consumer, and give it a gateway or a node as its lookup address. If \
+                 nobody needs the messages, delete the queue."
             }
             Self::NotAsking => {
-                "Check whether consumers back off, or have a max_in_flight below the number \
-                 of nodes."
+                "Check whether the consumers are backing off after failures, and whether their \
+                 max_in_flight is lower than the number of nodes."
             }
-            Self::Stuck => "Read the logs of the consumers. Long jobs need a longer msg_timeout.",
+            Self::Stuck => {
+                "Find the cause in the consumers' logs. Long jobs need a longer msg_timeout."
+            }
             Self::Isolating => {
-                "Check why workers have crashed. This ends when those jobs are done."
+                "Find out why the workers crashed. Normal delivery resumes when these messages \
+                 are finished."
             }
-            Self::Throttled => "Wait, or raise the limit with `grapevine policy edit`.",
+            Self::Throttled => "To speed it up, raise the limit with `grapevine policy edit`.",
             Self::Slow => "Add consumers, or raise their max_in_flight.",
             Self::DeadLetters => {
-                "See `grapevine dead list QUEUE`, then `dead return` or `dead drop`."
+                "See why they failed with `grapevine dead list QUEUE`. Then use `dead retry` to \
+                 try them again, or `dead drop` to delete them."
             }
-            _ => "Ask with the tools of the newest build in the cluster.",
+            _ => "A newer node reports this problem. For advice, use the newest build's commands.",
         }
     }
 }

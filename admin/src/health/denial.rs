@@ -71,18 +71,19 @@ impl Denial {
             | Self::WrongName
             | Self::ServerExpired
             | Self::UntrustedServer => {
-                "The node runs. Give it a valid certificate for its broadcast address, from the CA \
-                 that the asker trusts."
+                "Give the node a valid certificate for its broadcast address, from a CA that its \
+                 clients trust."
             }
             Self::NoCertificate | Self::RejectedCertificate => {
-                "The node runs. It requires a valid client certificate from its tls_root_ca_file, \
-                 which must allow the usage clientAuth."
+                "Connect with a client certificate from the CA in the node's tls_root_ca_file. \
+                 The certificate must allow the usage clientAuth."
             }
             Self::NoSecret | Self::UnknownSecret | Self::MissingRole | Self::MissingPermit => {
-                "The node runs. Ask with a secret that has the role read in its auth_file."
+                "Use a secret that has the role read in the node's auth_file."
             }
             Self::NoMember => {
-                "The server has merely registered. Let it join by gossip, or stop it."
+                "The server is only registered for lookups, so it is sent no secret. Let it join \
+                 the cluster by gossip, or stop it."
             }
         }
     }

@@ -85,21 +85,20 @@ pub(super) fn judge(heard: &[SurveyedNode]) -> Vec<Trouble> {
 fn waits(topic: &str, seconds: u64, awaited: Vec<String>) -> Trouble {
     let time = lasted(seconds);
     let cause = match &awaited[..] {
-        [] => "for its home; check the disks and the network".to_owned(),
+        [] => "for the topic's home, the node that stores all its messages".to_owned(),
         nodes => format!(
-            "for {} to answer or hand over, because of in_order or once; start a node that is \
-             down, or check its disk and network",
+            "for {} to answer, or to hand over the topic's messages",
             listed(nodes, NODES_MAX)
         ),
     };
-    let text = format!("{topic}: publishes or channels have waited {time} {cause}");
+    let text = format!("{topic}: Publishers or consumers have been waiting {time} {cause}.");
     Trouble { topic: topic.to_owned(), ..Trouble::of_nodes(Kind::HomeWaits, awaited, text) }
 }
 
 fn incomplete(topic: &str, missing: Vec<String>) -> Trouble {
     let text = format!(
-        "{topic}: its home has gone on without {}, so in_order and once do not cover messages \
-         that are only there; bring such a node back, or forget it if it is gone for good",
+        "{topic}: The topic is being delivered without {}. Messages that are stored only there \
+         may arrive out of order, or as duplicates.",
         listed(&missing, NODES_MAX)
     );
     Trouble { topic: topic.to_owned(), ..Trouble::of_nodes(Kind::HomeIncomplete, missing, text) }
@@ -107,8 +106,7 @@ fn incomplete(topic: &str, missing: Vec<String>) -> Trouble {
 
 fn older_builds(nodes: Vec<String>) -> Trouble {
     let text = format!(
-        "{}: an older build than 0.3.0, which newer nodes refuse; upgrade all nodes to 0.3.0 \
-         first, or stop all nodes before you upgrade them",
+        "{}: The build is older than 0.3.0, so newer nodes refuse to work with it.",
         listed(&nodes, NODES_MAX)
     );
     Trouble::of_nodes(Kind::OlderBuild, nodes, text)

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::stops::Stops;
 use super::{Backlog, Denial, Disk, Kind, Level, Report, Resources, Trouble};
 use crate::sums::NodeRow;
-use crate::words::{Clock, count, counted, lasted, listed};
+use crate::words::{Clock, bracketed, counted_are, counted_have, lasted, listed, sentence};
 
 /// Seconds by which a clock must differ from the others.
 const CLOCK_OFF_MIN: u64 = 2;
@@ -132,7 +132,8 @@ pub struct NodeHealth {
     pub is_draining: bool,
     /// Seconds since its start; `None` without a report.
     pub uptime: Option<u64>,
-    /// Its messages. Without a report, what it has last told another node.
+    /// Its messages. Without a report, what it has last told another node, less the messages that
+    /// have failed over since.
     pub backlog: Option<Backlog>,
     /// The disk space for its messages.
     pub disk: Option<Disk>,
@@ -193,7 +194,7 @@ pub(super) fn judge(
     let sides = sides(&heard);
     let is_cut_off = |one: &SurveyedNode| sides.iter().skip(1).flatten().any(|it| it.id == one.id);
     let nodes = heard.iter().map(|one| node(one, &reports, stops, is_cut_off(one), clock));
-    let nodes = Vec::from_iter(nodes);
+    let mut nodes = Vec::from_iter(nodes);
     let mut troubles = own_troubles(&heard);
     troubles.extend(wrong_clocks(&heard));
     if sides.len() > 1 {
@@ -210,10 +211,24 @@ pub(super) fn judge(
     let beyond = Vec::from_iter(beyond.map(|(one, _)| one));
     if let ([here], [_, _, ..]) = (&sides[..], &beyond[..]) {
         let since = reports.since(beyond.iter().map(|it| &it.id), clock);
-        let why = ", which stopped answering together; the network is the probable cause";
+        let why = " The second group stopped answering all at once, so the network is the \
+            probable cause.";
         troubles.push(split(&[here.clone(), beyond], &since, why));
     }
+    leave_out_failed_over(&mut nodes);
     (nodes, troubles)
+}
+
+/// Other nodes deliver the replicated messages of a node that is down, and count them as theirs.
+fn leave_out_failed_over(nodes: &mut [NodeHealth]) {
+    let is_silent = |it: &&mut NodeHealth| it.uptime.is_none() && it.state != NodeState::Lookup;
+    // With several silent nodes, the replicas of a message may all be on those.
+    if let [node] = &mut Vec::from_iter(nodes.iter_mut().filter(is_silent))[..]
+        && node.state == NodeState::Down
+        && let Some(backlog) = &mut node.backlog
+    {
+        backlog.unfinished = backlog.only_here;
+    }
 }
 
 fn node(
@@ -244,9 +259,9 @@ fn node(
     };
     let reason = match one.silence() {
         Some(silence) => silence.reason.clone(),
-        None if state == NodeState::Unknown => "its ports and topics are unknown".to_owned(),
-        None if state == NodeState::Lookup => "stores no messages".to_owned(),
-        None => Vec::from_iter(said.map(|it| it.text.as_str())).join("; "),
+        None if state == NodeState::Unknown => "Its ports and topics are not known yet.".to_owned(),
+        None if state == NodeState::Lookup => "It stores no messages.".to_owned(),
+        None => Vec::from_iter(said.map(|it| sentence(&it.text))).join(" "),
     };
     let reported = || reports.backlogs.get(&*one.id).map(|(_, backlog)| *backlog);
     let uptime = |it: &Report| (clock.seconds() + one.ahead).saturating_sub(it.start_time).max(0);
@@ -272,7 +287,7 @@ fn own_troubles(heard: &[&SurveyedNode]) -> Vec<Trouble> {
         }
     }
     let troubles = said.into_iter().map(|((kind, text), nodes)| {
-        let text = format!("{}: {text}", listed(&nodes, NODES_MAX));
+        let text = format!("{}: {}", listed(&nodes, NODES_MAX), sentence(text));
         Trouble::of_nodes(kind, nodes, text)
     });
     troubles.collect()
@@ -296,13 +311,12 @@ fn sides<'a>(heard: &[&'a SurveyedNode]) -> Vec<Vec<&'a SurveyedNode>> {
 fn split(sides: &[Vec<&SurveyedNode>], since: &str, why: &str) -> Trouble {
     let names =
         |side: &Vec<&SurveyedNode>| Vec::from_iter(side.iter().map(|it| it.row.address.clone()));
-    let lists =
-        sides.iter().take(NODES_MAX).map(|side| format!("[{}]", listed(&names(side), NODES_MAX)));
-    let parts = match sides.len() {
-        2 => "network partition".to_owned(),
-        many => format!("network partition into {many} groups"),
-    };
-    let text = format!("{parts}{since}: {}{why}", Vec::from_iter(lists).join(" and "));
+    let lists = sides.iter().take(NODES_MAX).map(|side| bracketed(&names(side), NODES_MAX));
+    let text = format!(
+        "A network partition has split the cluster into {} groups{since}: {}.{why}",
+        sides.len(),
+        Vec::from_iter(lists).join(" and ")
+    );
     Trouble::of_nodes(Kind::Split, sides.iter().skip(1).flat_map(names).collect(), text)
 }
 
@@ -315,25 +329,28 @@ fn absence(
 ) -> Trouble {
     let name = &one.row.address;
     if let Some(denial) = Denial::of(&node.reason).filter(|_| node.state != NodeState::Down) {
-        let text = format!("{name} runs, but cannot be asked ({})", node.reason);
+        let text = format!("{name} is running, but cannot be queried ({}).", node.reason);
         let trouble = Trouble::of_nodes(Kind::NoAnswer, vec![name.clone()], text);
         return Trouble { advice: denial.advice().to_owned(), ..trouble };
     }
     let since = reports.since([&one.id].into_iter(), clock);
+    let is = if since.is_empty() { "is" } else { "has been" };
     let (kind, what) = match (node.state, one.may_be_cut_off()) {
-        (NodeState::Down, false) => (Kind::Down, format!("is down{since}")),
-        (NodeState::Down, true) => (Kind::Down, format!("is down or unreachable{since}")),
+        (NodeState::Down, false) => (Kind::Down, format!("{is} down{since}")),
+        (NodeState::Down, true) => (Kind::Down, format!("{is} down or unreachable{since}")),
         (_, true) => (Kind::NoAnswer, format!("hangs or is unreachable ({})", node.reason)),
         (_, false) => (Kind::NoAnswer, format!("does not answer ({})", node.reason)),
     };
     let Backlog { unfinished, only_here } = node.backlog.unwrap_or_default();
-    let mut text = format!("{name} {what}");
+    let mut text = format!("{name} {what}.");
     if only_here > 0 {
-        let wait = if only_here == 1 { "waits" } else { "wait" };
-        text += &format!("; {} {wait} there", counted(only_here, "message"));
+        let messages = counted_are(only_here, "message");
+        text += &format!(" {messages} stored only there, and cannot be delivered meanwhile.");
     }
     if unfinished > only_here {
-        text += &format!("; other nodes have replicas of {}", count(unfinished - only_here));
+        let which = if only_here > 0 { "Its other" } else { "Its" };
+        let messages = counted_have(unfinished - only_here, "message");
+        text += &format!(" {which} {messages} replicas on other nodes.");
     }
     Trouble { messages: only_here, ..Trouble::of_nodes(kind, vec![name.clone()], text) }
 }
@@ -349,7 +366,7 @@ fn wrong_clocks(heard: &[&SurveyedNode]) -> Vec<Trouble> {
         let name = &one.row.address;
         let by = lasted(one.ahead.abs_diff(usual));
         let side = if one.ahead > usual { "ahead of" } else { "behind" };
-        let text = format!("the clock of {name} is {by} {side} the others; set it with NTP");
+        let text = format!("The clock of {name} is {by} {side} those of the other nodes.");
         Trouble::of_nodes(Kind::Clock, vec![name.clone()], text)
     });
     wrong.collect()

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, Report, SurveyedNode, Trouble};
-use crate::words::{counted, listed};
+use super::{Backlog, Kind, Report, SurveyedNode, Trouble};
+use crate::words::{counted_are, listed};
 
 /// Most nodes that a sentence names for one value.
 const NODES_MAX: usize = 3;
@@ -39,9 +39,9 @@ impl Report {
     }
 }
 
-/// One line that says what new messages survive, and how many are on one disk. It is empty if no
-/// node says how it protects them.
-pub(super) fn summary(heard: &[SurveyedNode]) -> String {
+/// One line that says what new messages survive, and how many of the `backlog` have no replica. It
+/// is empty if no node says how it protects them.
+pub(super) fn summary(heard: &[SurveyedNode], backlog: Backlog) -> String {
     let reports = Vec::from_iter(heard.iter().filter_map(SurveyedNode::report));
     if reports.iter().all(|report| report.protection.is_none()) {
         return String::new();
@@ -53,9 +53,11 @@ pub(super) fn summary(heard: &[SurveyedNode]) -> String {
     let is_replicated = has_others && reports.iter().all(|report| report.replicates_all());
     let is_guaranteed = is_replicated && all(|it| it.min_replicas > 1);
     let survived = match (is_guaranteed, all(|it| it.is_synced)) {
-        (true, true) => "the loss of one machine, and a power failure of all",
+        (true, true) => "the loss of one machine, and a power failure of all machines",
         (true, false) => "the loss of one machine",
-        (false, _) if is_replicated => "the loss of one machine, unless a node acknowledges alone",
+        (false, _) if is_replicated => {
+            "the loss of one machine, unless they are published while no replica is available"
+        }
         (false, true) => "a power failure, but not the loss of a disk",
         (false, false) if all(|it| it.is_written) => "a crash, but not the loss of a machine",
         (false, false) => "only a clean stop",
@@ -63,14 +65,20 @@ pub(super) fn summary(heard: &[SurveyedNode]) -> String {
     let is_mixed =
         !is_replicated && heard.len() > 1 && reports.iter().any(|it| it.replicates_any());
     let which = if is_mixed { "Messages without replicas" } else { "New messages" };
-    let on_one_disk: u64 = reports.iter().map(|report| report.backlog.only_here).sum();
-    let verb = if on_one_disk == 1 { "is" } else { "are" };
-    let stored = format!("{} {verb} on one disk", counted(on_one_disk, "message"));
+    let stored = match backlog {
+        Backlog { unfinished: 0, .. } => "There are no unfinished messages.".to_owned(),
+        Backlog { only_here: 0, .. } => {
+            "Every unfinished message is stored on at least two nodes.".to_owned()
+        }
+        Backlog { only_here, .. } => {
+            format!("{} stored on only one node.", counted_are(only_here, "unfinished message"))
+        }
+    };
     let refuses = |report: &&Report| report.troubles.iter().any(|it| it.kind == Kind::TooFewNodes);
     if is_replicated && reports.iter().all(refuses) {
-        return format!("New messages are refused until more nodes can store them; {stored}.");
+        return format!("New messages are refused until more nodes can store them. {stored}");
     }
-    format!("{which} survive {survived}; {stored}.")
+    format!("{which} survive {survived}. {stored}")
 }
 
 /// The troubles of nodes with different values of `-safety`, and of a cluster of two.
@@ -88,14 +96,14 @@ pub(super) fn judge(heard: &[SurveyedNode]) -> Vec<Trouble> {
     if by_safety.len() > 1 {
         let values = by_safety.iter_mut().map(|(safety, nodes)| {
             nodes.sort_unstable();
-            format!("{safety} at {}", listed(nodes.iter(), NODES_MAX))
+            format!("{safety} on {}", listed(nodes.iter(), NODES_MAX))
         });
-        let text = format!("safety is {}", Vec::from_iter(values).join(", but "));
+        let text = format!("The setting -safety is {}.", Vec::from_iter(values).join(", but "));
         let fewest = by_safety.into_values().min_by_key(Vec::len).unwrap_or_default();
         troubles.push(Trouble::of_nodes(Kind::SafetyDiffers, fewest, text));
     }
     if !in_a_pair.is_empty() {
-        let text = "the cluster has two nodes, so publishes are refused while one of them is away";
+        let text = "The cluster has only two nodes, so publishes are refused while either is down.";
         troubles.push(Trouble::of_nodes(Kind::TwoNodes, in_a_pair, text.to_owned()));
     }
     troubles
@@ -104,7 +112,7 @@ pub(super) fn judge(heard: &[SurveyedNode]) -> Vec<Trouble> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::{Backlog, ReplicationFactors};
+    use crate::health::{Health, ReplicationFactors};
     use crate::sums::NodeRow;
 
     fn node(name: &str, safety: &str, cluster_size: u64) -> SurveyedNode {
@@ -126,17 +134,23 @@ mod tests {
         SurveyedNode { row, answer: Some(Ok(report)), ..SurveyedNode::default() }
     }
 
+    fn summary(heard: &[SurveyedNode]) -> String {
+        Health::of(heard, &Default::default()).survives
+    }
+
     #[test]
     fn the_weakest_node_and_the_size_of_the_cluster_decide_what_is_survived() {
         let alone = summary(&[node("a", "machine", 1)]);
         assert_eq!(
             alone,
-            "New messages survive a crash, but not the loss of a machine; 1 message is on one disk."
+            "New messages survive a crash, but not the loss of a machine. 1 unfinished message is \
+             stored on only one node."
         );
         let mixed = summary(&[node("a", "machine", 3), node("b", "power", 3)]);
         assert_eq!(
             mixed,
-            "New messages survive the loss of one machine; 2 messages are on one disk."
+            "New messages survive the loss of one machine. 2 unfinished messages are stored on \
+             only one node."
         );
         assert!(summary(&[node("a", "power", 3)]).contains("a power failure of all"));
     }
@@ -146,7 +160,7 @@ mod tests {
         let troubles = judge(&[node("a", "machine", 2), node("b", "process", 1)]);
         let kinds = Vec::from_iter(troubles.iter().map(|it| it.kind));
         assert_eq!(kinds, [Kind::SafetyDiffers, Kind::TwoNodes]);
-        assert_eq!(troubles[0].text, "safety is machine at a, but process at b");
+        assert_eq!(troubles[0].text, "The setting -safety is machine on a, but process on b.");
         assert_eq!(judge(&[node("a", "power", 3), node("b", "power", 3)]), []);
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_protocol::is_ephemeral;
 
 use super::{Kind, Queue, SurveyedNode, Trouble};
-use crate::words::{Clock, count, counted, lasted, listed, rate};
+use crate::words::{Clock, count, counted, counted_are, lasted, listed, rate};
 
 /// Seconds that messages must wait before that is a trouble. A consumer finds a new node earlier
 /// only by chance, but an operator who looks wants to know.
@@ -109,6 +109,7 @@ impl Queue {
         self.dead += other.dead;
         self.dead_in_a_row += other.dead_in_a_row;
         self.blocks_all |= other.blocks_all;
+        self.http_publishers.extend_from_slice(&other.http_publishers);
         self.blocking.extend_from_slice(&other.blocking);
         self.blocking.sort_by_key(|it| std::cmp::Reverse(it.behind));
         self.blocking.truncate(BLOCKING_MAX);
@@ -142,32 +143,34 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
     let troubles = found.into_iter().map(|((topic, channel, kind), (sum, mut nodes))| {
         let sum = Queue { topic: topic.clone(), channel: channel.clone(), ..sum };
         nodes.sort_unstable();
-        let mut text = format!("{}: {}", sum.name(), sentence(kind, &sum, &nodes, clock));
+        let mut text = format!("{}: {}", sum.name(), sentences(kind, &sum, &nodes, clock));
         if kind == Kind::NoConsumer {
             text += &consumers_elsewhere(heard, &sum.name()).unwrap_or_default();
         }
         let messages = sum.waiting + sum.dead;
-        let advice = advice(kind, &sum);
+        let blocking = sum.blocking.first().map(|it| &it.id);
+        let message_id = blocking.or(sum.failing.as_ref().map(|it| &it.id));
+        let message_id = message_id.cloned().unwrap_or_default();
+        let advice = advice(kind, &sum, &message_id);
         let Queue { topic, channel, .. } = sum;
-        Trouble { topic, channel, messages, advice, ..Trouble::of_nodes(kind, nodes, text) }
+        let trouble = Trouble::of_nodes(kind, nodes, text);
+        Trouble { topic, channel, messages, advice, message_id, ..trouble }
     });
     troubles.collect()
 }
 
 /// The advice for a trouble, with commands that can be run as they stand.
-fn advice(kind: Kind, sum: &Queue) -> String {
-    let blocking = sum.blocking.first().map(|it| &it.id);
-    let id = blocking.or(sum.failing.as_ref().map(|it| &it.id));
+fn advice(kind: Kind, sum: &Queue, message_id: &str) -> String {
     let mut name = sum.name();
     // A command would take such a name for a flag.
     if name.starts_with('-') {
         name.insert_str(0, "-- ");
     }
     // The name comes last, since it may have the other word in it.
-    kind.advice().replace("ID", id.map_or("ID", String::as_str)).replace("QUEUE", &name)
+    kind.advice().replace("ID", message_id).replace("QUEUE", &name)
 }
 
-/// The end of the sentence about a channel without consumers, if it has some at other nodes. Stock
+/// What is added about a channel without consumers, if it has some at other nodes. Stock
 /// clients look for new nodes once a minute, and a gateway follows them at once.
 fn consumers_elsewhere(heard: &[SurveyedNode], name: &String) -> Option<String> {
     let reported = heard.iter().filter_map(|one| Some((&one.row.address, one.report()?)));
@@ -176,98 +179,98 @@ fn consumers_elsewhere(heard: &[SurveyedNode], name: &String) -> Option<String> 
     nodes.sort_unstable();
     let gateways = reported.map(|(_, report)| &report.gateway).filter(|it| !it.is_empty());
     let remedy = match gateways.min() {
-        Some(gateway) => format!("give them the gateway {gateway} as their lookup address"),
-        None => "start the nodes with -gateway, and give them its lookup address".to_owned(),
+        Some(gateway) => format!("Give them the gateway {gateway} as their lookup address"),
+        None => "Start the nodes with -gateway, and let consumers use that for lookups".to_owned(),
     };
     let only = listed(&nodes, NODES_MAX);
-    (!nodes.is_empty())
-        .then(|| format!("; its consumers are connected only to {only}, so {remedy}"))
+    (!nodes.is_empty()).then(|| format!(" Its consumers are connected only to {only}. {remedy}."))
 }
 
-/// The sentence about a channel that waits for `max_rate` or `max_in_flight`.
-fn throttled(sum: &Queue, at: &str) -> String {
-    let backlog = counted(sum.waiting, "message");
-    let cause = format!("its policy has throttled it at {at}, with a backlog of {backlog}");
+/// The sentences about a channel that waits for `max_rate` or `max_in_flight`.
+fn throttled(sum: &Queue, waiting: &str) -> String {
+    let cause = format!("{waiting}, because a policy limits the rate of deliveries.");
     if sum.throttled_for == 0 {
         return cause;
     }
     let time = lasted(sum.throttled_for);
-    let outlook = if sum.grows() { ", and is growing" } else { "" };
-    format!("{cause}; this backlog needs {time}{outlook}")
+    let outlook = if sum.grows() { ", and their number is growing" } else { "" };
+    format!("{cause} They need {time} at that rate{outlook}.")
 }
 
-fn isolating(sum: &Queue, at: &str) -> String {
-    let jobs = counted(sum.suspects, "job");
-    format!("after lost connections, {jobs} at {at} must run alone, in case one crashes its worker")
+fn blocked(sum: &Queue, on: &str) -> String {
+    let first = sum.blocking.first().cloned().unwrap_or_default();
+    let others = if sum.blocks_all { " Other keys are blocked too." } else { "" };
+    format!(
+        "Message {} is blocking {} with {} on {on}, after {}.{others}",
+        first.id,
+        counted(first.behind, "later message"),
+        first.key_in_words(),
+        counted(first.attempts, "attempt"),
+    )
 }
 
-fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String {
-    let at = listed(nodes, NODES_MAX);
-    let wait =
-        format!("{} {}", count(sum.waiting), if sum.waiting == 1 { "waits" } else { "wait" });
-    let growth = rate(sum.growth);
-    let out = rate(sum.rate_out);
+fn slow(sum: &Queue, waiting: &str) -> String {
+    let finished = format!("Consumers finish {}", per_second(sum.rate_out));
+    match sum.time_to_empty() {
+        Some(time) => format!("{waiting}. {finished}, and need {} to catch up.", lasted(time)),
+        None => {
+            format!("{waiting}, and their number grows by {}. {finished}.", per_second(sum.growth))
+        }
+    }
+}
+
+fn per_second(messages: f64) -> String {
+    match rate(messages).as_str() {
+        "1" => "1 message per second".to_owned(),
+        rate => format!("{rate} messages per second"),
+    }
+}
+
+fn sentences(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String {
+    let on = listed(nodes, NODES_MAX);
+    let waiting = format!("{} waiting on {on}", counted_are(sum.waiting, "message"));
     match kind {
         Kind::Full => {
-            format!(
-                "full at {at}, so publishes are refused; {wait}, which is the limit of its policy"
-            )
+            format!("Publishes are refused, because the queue is at its limit. {waiting}.")
         }
-        Kind::Overflow => {
-            format!("full at {at}, so its policy drops {} per second", rate(sum.overflow))
-        }
-        Kind::Expiring => format!(
-            "{} messages per second expire at {at} (message_ttl), consumers finish {out} per \
-             second",
-            rate(sum.expired)
+        Kind::Overflow => format!(
+            "The queue is at its limit on {on}, so its policy drops {}.",
+            per_second(sum.overflow)
         ),
-        Kind::AllFailing => {
-            format!(
-                "the last {} messages at {at} have all become dead letters",
-                count(sum.dead_in_a_row)
-            )
-        }
+        Kind::Expiring => format!(
+            "Messages expire on {on} before they are consumed. The policy's message_ttl drops {}, \
+             and consumers finish {}.",
+            per_second(sum.expired),
+            per_second(sum.rate_out)
+        ),
+        Kind::AllFailing => format!(
+            "The last {} messages on {on} have all become dead letters.",
+            count(sum.dead_in_a_row)
+        ),
         Kind::Failing => {
             let super::Failing { attempts, id } = sum.failing.clone().unwrap_or_default();
-            format!("message {id} keeps failing at {at}, with {} attempts so far", count(attempts))
+            let attempts = counted(attempts, "attempt");
+            format!("Message {id} keeps failing on {on}, with {attempts} so far.")
         }
-        Kind::Blocked => {
-            let first = sum.blocking.first().cloned().unwrap_or_default();
-            let key = first.key_in_words();
-            let attempts = counted(first.attempts, "attempt");
-            let others = if sum.blocks_all { ", and other keys are blocked too" } else { "" };
-            format!(
-                "message {} ({attempts}) blocks {} more with {key} at {at}{others}; finish it, or \
-                 make it a dead letter",
-                first.id,
-                count(first.behind)
-            )
-        }
-        Kind::NoConsumer => format!("{wait} at {at}, where no consumer is connected"),
-        Kind::NoChannel => format!("{wait} at {at}; no consumer has created a channel there"),
-        Kind::NotAsking => {
-            format!("{wait} at {at}, where no consumer is ready for messages (RDY 0)")
-        }
+        Kind::Blocked => blocked(sum, &on),
+        Kind::NoConsumer => format!("{waiting}, where no consumer is connected."),
+        Kind::NoChannel => format!("{waiting}, because no consumer has created a channel there."),
+        Kind::NotAsking => format!("{waiting}, where no consumer is ready for messages (RDY 0)."),
         Kind::Stuck => {
-            format!("{wait} at {at}; consumers have finished none for {}", lasted(sum.standstill))
+            format!("{waiting}. Consumers have finished none for {}.", lasted(sum.standstill))
         }
-        Kind::Slow => match sum.time_to_empty() {
-            Some(time) => {
-                format!(
-                    "{wait} at {at}; consumers finish {out} per second and need {} to catch up",
-                    lasted(time)
-                )
-            }
-            None => format!(
-                "backlog grows by {growth} per second, consumers finish {out} per second; {wait} \
-                 at {at}"
-            ),
-        },
-        Kind::Isolating => isolating(sum, &at),
-        Kind::Throttled => throttled(sum, &at),
-        Kind::DeadLetters => {
-            format!("{} since {}", counted(sum.dead, "dead letter"), clock.ago(sum.oldest))
-        }
-        _ => format!("{}; {wait}", kind.tag()),
+        Kind::Slow => slow(sum, &waiting),
+        Kind::Isolating => format!(
+            "Consumers have lost their connections. So {} delivered one at a time on {on}, in \
+             case one of them crashes its worker.",
+            counted_are(sum.suspects, "message")
+        ),
+        Kind::Throttled => throttled(sum, &waiting),
+        Kind::DeadLetters => format!(
+            "The channel has {}. The oldest is from {}.",
+            counted(sum.dead, "dead letter"),
+            clock.ago(sum.oldest)
+        ),
+        _ => format!("The queue is {}. {waiting}.", kind.tag()),
     }
 }

@@ -49,7 +49,8 @@ pub(super) fn judge(heard: &[SurveyedNode]) -> Vec<Trouble> {
     let troubles = differences.into_iter().map(|(difference, topics)| {
         let Difference { nodes, factor, highest } = difference;
         let text = format!(
-            "{}: replicas is {factor} for {} ({}), but {highest} at other nodes",
+            "{}: The replication factor of {} ({}) is {factor} there, but {highest} on other \
+             nodes.",
             listed(&nodes, NAMES_MAX),
             counted(topics.len(), "topic"),
             listed(&topics, NAMES_MAX)

@@ -217,6 +217,18 @@ impl Blocking {
     }
 }
 
+/// A client that has lately published to a topic over HTTP, at one node.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct HttpPublisher {
+    /// The IP address that its requests come from.
+    pub host: String,
+    /// The beginning of its `User-Agent`.
+    pub user_agent: String,
+    /// The messages that it has published.
+    pub messages: u64,
+}
+
 /// A channel, the messages that a topic keeps back, or the dead letters of a channel.
 ///
 /// JSON leaves out what is 0. Rates are messages a second, over the last ten seconds.
@@ -302,6 +314,9 @@ pub struct Queue {
     /// The settings that apply, each with its origin. Only in a report about one queue.
     #[serde(skip_serializing_if = "is_default")]
     pub settings: Vec<String>,
+    /// The HTTP clients that publish to its topic. Only in a report about one queue.
+    #[serde(skip_serializing_if = "is_default")]
+    pub http_publishers: Vec<HttpPublisher>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -79,7 +79,7 @@ impl<'a> Stops<'a> {
             let Stop { name, seconds, only_here, .. } = stop;
             let kind = if *seconds < RESTART_SECONDS_MAX { Kind::Restart } else { Kind::Stopped };
             let text = format!(
-                "{name} is stopped since {}, with {} that no other node has",
+                "{name} has been stopped since {}. It has {} that no other node has.",
                 clock.ago(*seconds),
                 counted(*only_here, "message")
             );

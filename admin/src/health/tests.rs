@@ -49,24 +49,30 @@ fn with(name: &str, queue: Queue) -> SurveyedNode {
 fn each_trouble_of_a_queue_names_its_cause() {
     let failing = Some(Failing { attempts: 12, id: "ab".to_owned() });
     for (queue, text) in [
-        (Queue { consumers: 0, ..late() }, "2,471 wait at a, where no consumer is connected"),
+        (Queue { consumers: 0, ..late() }, "2,471 messages are waiting on a, where no consumer"),
         (Queue { in_flight: 0, standstill: 5, ..late() }, "ready for messages (RDY 0)"),
         (Queue { standstill: 61, ..late() }, "have finished none for 1 min 1 s"),
         (
             Queue { growth: 40.0, rate_out: 12.0, ..late() },
-            "grows by 40 per second, consumers finish 12",
+            "grows by 40 messages per second. Consumers finish 12 messages",
         ),
-        (Queue { growth: -1.0, rate_out: 1.0, ..late() }, "1 per second and need 41 min"),
+        (Queue { growth: -1.0, rate_out: 1.0, ..late() }, "1 message per second, and need 41 min"),
         (Queue { throttled: true, standstill: 61, ..late() }, "have finished none"),
-        (Queue { suspects: 20, growth: 9.0, ..late() }, "20 jobs at a must run alone"),
-        (Queue { full: true, consumers: 0, ..late() }, "full at a, so publishes are refused"),
-        (Queue { overflow: 3.0, ..late() }, "drops 3 per second"),
-        (Queue { expired: 20.0, rate_out: 5.0, ..late() }, "20 messages per second expire at a"),
-        (Queue { polled: true, lag: 60, growth: 4.0, ..late() }, "grows by 4 per second"),
-        (Queue { failing, ..late() }, "ab keeps failing at a, with 12 attempts"),
+        (Queue { suspects: 20, growth: 9.0, ..late() }, "20 messages are delivered one at a time"),
+        (
+            Queue { full: true, consumers: 0, ..late() },
+            "refused, because the queue is at its limit",
+        ),
+        (Queue { overflow: 3.0, ..late() }, "drops 3 messages per second"),
+        (
+            Queue { expired: 20.0, rate_out: 5.0, ..late() },
+            "message_ttl drops 20 messages per second",
+        ),
+        (Queue { polled: true, lag: 60, growth: 4.0, ..late() }, "grows by 4 messages per second"),
+        (Queue { failing, ..late() }, "ab keeps failing on a, with 12 attempts"),
         (
             Queue { dead: 1_500, oldest: 86_400, ..late() },
-            "1,500 dead letters since yesterday 08:00",
+            "1,500 dead letters. The oldest is from yesterday 08:00",
         ),
         (Queue { channel: String::new(), ..late() }, "no consumer has created a channel"),
     ] {
@@ -81,7 +87,10 @@ fn a_throttled_channel_is_well_and_needs_as_long_as_its_slowest_node() {
     let rare = Queue { throttled: true, throttled_for: 9, in_flight: 0, standstill: 99, ..late() };
     let found = health(&[with("a", growing), with("b", rare)]);
     assert!(found.is_well, "{found:?}");
-    assert!(found.troubles[0].text.ends_with("needs 50 s, and is growing"), "{found:?}");
+    assert!(
+        found.troubles[0].text.contains("50 s at that rate, and their number is growing"),
+        "{found:?}"
+    );
 }
 
 #[test]
@@ -98,13 +107,20 @@ fn ordinary_work_is_no_trouble() {
         assert_eq!(texts(&[with("a", queue.clone())]), [""; 0], "{queue:?}");
     }
     let paused = health(&[with("a", Queue { paused: true, consumers: 0, ..late() })]);
-    assert!(paused.is_well && paused.troubles[0].text == "t/c: paused; 2,471 wait");
+    assert!(paused.is_well);
+    assert_eq!(
+        paused.troubles[0].text,
+        "t/c: The queue is paused. 2,471 messages are waiting on a."
+    );
 }
 
 #[test]
 fn consumers_at_other_nodes_do_not_hide_a_node_without_any() {
     let heard = [with("a", late()), with("b", Queue { consumers: 0, ..late() })];
-    assert_eq!(texts(&heard), ["t/c: 2,471 wait at b, where no consumer is connected"]);
+    assert_eq!(
+        texts(&heard),
+        ["t/c: 2,471 messages are waiting on b, where no consumer is connected."]
+    );
     let queues = heard.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.queues);
     let rows = channel_rows(queues, &SortOrder::Default);
     assert_eq!((rows[0].queue.waiting, rows[0].trouble), (4_942, Some(Kind::NoConsumer)));
@@ -126,25 +142,30 @@ fn a_dead_node_is_named_with_what_it_has_last_reported() {
         let Some(Ok(report)) = &mut one.answer else { panic!("a report") };
         report.neighbours.push(ReportedBacklog { node: "c".to_owned(), backlog, milliseconds });
     }
-    let text =
-        "c is down since 07:57 UTC; 5,101 messages wait there; other nodes have replicas of 7";
+    let text = "c has been down since 07:57 UTC. 5,101 messages are stored only there, and cannot \
+        be delivered meanwhile. Its other 7 messages have replicas on other nodes.";
     assert_eq!(texts(&heard), [text]);
+    let shown = health(&heard).nodes[2].backlog.unwrap();
+    assert_eq!(shown.unfinished, 5_101, "the other messages have failed over");
     assert_eq!(
         texts(&[missing("a", &[]), silent("b", false)]),
-        ["b hangs or is unreachable (why)"]
+        ["b hangs or is unreachable (why)."]
     );
 }
 
 #[test]
 fn a_partition_is_reported_from_above_and_from_one_side() {
     let both = [missing("a", &["b"]), missing("b", &["a", "c"]), missing("c", &["b"])];
-    assert_eq!(texts(&both), ["network partition since 07:57 UTC: [a, c] and [b]"]);
+    let split = "A network partition has split the cluster into 2 groups since 07:57 UTC";
+    assert_eq!(texts(&both), [format!("{split}: [a, c] and [b].")]);
     assert_eq!(health(&both).nodes[1].state, NodeState::CutOff);
     let one = [silent("a", false), missing("b", &["a", "c"]), silent("c", false)];
-    let start = "network partition since 07:57 UTC: [b] and [a, c], which stopped";
-    assert!(texts(&one)[0].starts_with(start));
+    assert!(texts(&one)[0].starts_with(&format!("{split}: [b] and [a, c]. The second group")));
     let dead = [silent("a", true), missing("b", &["a", "c"]), silent("c", true)];
-    assert_eq!(texts(&dead), ["a is down since 07:57 UTC", "c is down since 07:57 UTC"]);
+    assert_eq!(
+        texts(&dead),
+        ["a has been down since 07:57 UTC.", "c has been down since 07:57 UTC."]
+    );
 }
 
 #[test]
@@ -155,8 +176,8 @@ fn a_clock_is_wrong_beside_the_other_nodes_not_beside_the_asker() {
         texts(&Vec::from_iter(heard))
     };
     assert_eq!([wrong(&[]), wrong(&[600]), wrong(&[600, 601])], [[""; 0]; 3]);
-    assert!(wrong(&[0, 600, 601])[0].starts_with("the clock of n0 is 10 min 0 s behind"));
-    assert!(wrong(&[0, 600])[0].starts_with("the clock of n600 is 10 min 0 s ahead"));
+    assert!(wrong(&[0, 600, 601])[0].starts_with("The clock of n0 is 10 min 0 s behind"));
+    assert!(wrong(&[0, 600])[0].starts_with("The clock of n600 is 10 min 0 s ahead"));
 }
 
 #[test]
@@ -207,7 +228,7 @@ fn a_wait_for_a_home_is_one_error_that_names_the_node_once_it_has_lasted() {
     let found = health(&[waits("a", 2, "c"), waits("b", 3, "c"), waits("d", 1, "e")]);
     let [trouble] = &found.troubles[..] else { panic!("{found:?}") };
     assert_eq!((trouble.level, &*trouble.topic), (Level::Error, "t"));
-    assert!(trouble.text.starts_with("t: publishes or channels have waited 3 s for c to answer"));
+    assert!(trouble.text.starts_with("t: Publishers or consumers have been waiting 3 s for c "));
     assert!(found.nodes.iter().all(|node| node.state == NodeState::Ok));
 }
 
@@ -217,8 +238,8 @@ fn a_missing_node_and_an_older_build_are_warnings() {
     let older = |name| node(name, Report { older_builds: vec!["d".into()], ..Report::default() });
     let found = health(&[home, older("b"), older("e")]);
     let [missing, older] = &found.troubles[..] else { panic!("{found:?}") };
-    assert!(missing.text.starts_with("t: its home has gone on without c, so"));
-    assert!(older.text.starts_with("d: an older build"));
+    assert!(missing.text.starts_with("t: The topic is being delivered without c."));
+    assert!(older.text.starts_with("d: The build is older"));
     assert!(!found.is_well && [missing.level, older.level] == [Level::Warning; 2]);
 }
 
@@ -233,7 +254,7 @@ fn a_stopped_node_with_messages_is_an_error_once_it_is_no_restart() {
     let restart = health(&[recipient("a", 1, StopStage::Ended, 29)]);
     assert!(restart.is_well && restart.troubles[0].messages == 5_000);
     let stopped = recipient("a", 1, StopStage::Ended, 180);
-    let text = "c is stopped since 07:57 UTC, with 5,000 messages that no other node has";
+    let text = "c has been stopped since 07:57 UTC. It has 5,000 messages that no other node has.";
     let found = health(&[stopped.clone(), recipient("b", 0, StopStage::Settled, 999)]);
     assert_eq!((found.troubles[0].level, &*found.troubles[0].text), (Level::Error, text));
     assert_eq!(texts(&[stopped.clone(), recipient("b", 1, StopStage::Settled, 1)]), [""; 0]);
@@ -263,7 +284,8 @@ fn nodes_are_named_whose_factor_for_a_common_topic_is_lower() {
         with_factor("other topics", Some(1), &["v"]),
         with_factor("stock nsqd", None, &["t"]),
     ];
-    assert_eq!(texts(&heard), ["b: replicas is 1 for 2 topics (t, u), but 2 at other nodes"]);
+    let text = "b: The replication factor of 2 topics (t and u) is 1 there, but 2 on other nodes.";
+    assert_eq!(texts(&heard), [text]);
 }
 
 #[test]
@@ -279,7 +301,10 @@ fn a_node_that_keeps_the_asker_out_is_not_said_to_hang() {
     let answer = Some(Err(NoReport { reason, is_reached: false }));
     let found = health(&[missing("a", &[]), SurveyedNode { answer, ..missing("b", &[]) }]);
     let Trouble { text, advice, .. } = &found.troubles[0];
-    assert_eq!(text, "b runs, but cannot be asked (received fatal alert: CertificateUnknown)");
+    assert_eq!(
+        text,
+        "b is running, but cannot be queried (received fatal alert: CertificateUnknown)."
+    );
     assert!(advice.contains("clientAuth"), "{advice}");
     let withheld = "the server asks for a secret, but only members of the cluster get one";
     assert_eq!(Denial::of(withheld), Some(Denial::NoMember));

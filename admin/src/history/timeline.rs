@@ -1,6 +1,7 @@
 //! The histories of many nodes, summed by time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::Serialize;
 
@@ -14,6 +15,9 @@ const SAME_EVENT_SECONDS_MAX: i64 = 30;
 
 /// A smaller difference of clocks, in seconds, may be the time that the answer took.
 const SKEW_SECONDS_MIN: i64 = 5;
+
+/// Fewest samples of a zoomed timeline.
+const ZOOMED_STEPS_MIN: i64 = 3;
 
 /// Why the history of a node is missing.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -151,15 +155,14 @@ impl Timeline {
         }
     }
 
-    /// The shortest of its last `lengths`, in seconds, that has all samples and events. The first
-    /// minutes of a cluster would be a sliver in a chart of the whole span.
-    pub fn zoomed(&self, lengths: &[i64]) -> Self {
+    /// The part from its first sample or event on. The first minutes of a cluster would be a sliver
+    /// in a chart of the whole span.
+    pub fn zoomed(&self) -> Self {
         let first_sample = self.times().zip(self.samples()).find(|(_, sample)| sample.is_some());
         let first_sample = first_sample.map_or(self.end, |(time, _)| time);
         let first = self.events.first().map_or(first_sample, |event| event.at.min(first_sample));
-        let fitting =
-            lengths.iter().copied().filter(|length| self.end - length + self.step <= first);
-        let seconds = fitting.fold(self.seconds, i64::min);
+        let steps = 1 - first.saturating_sub(self.end).div_euclid(self.step);
+        let seconds = (steps.max(ZOOMED_STEPS_MIN) * self.step).min(self.seconds);
         let skipped = usize::try_from((self.seconds - seconds) / self.step).unwrap_or(0);
         let samples = self.samples().iter().skip(skipped).copied().collect();
         Self { seconds, samples, ..self.clone() }
@@ -200,6 +203,29 @@ impl Timeline {
     /// The times for which the sums lack nodes.
     pub fn gaps(&self) -> &[Gap] {
         &self.gaps
+    }
+
+    /// The times for which nodes were down, in Unix seconds. A node that was forgotten has none,
+    /// because the end of its outage is not recorded.
+    pub fn outages(&self) -> Vec<Range<i64>> {
+        let mut down_since = BTreeMap::new();
+        let mut outages = Vec::new();
+        for event in &self.events {
+            match event.kind {
+                EventKind::Down => {
+                    down_since.entry(&event.name).or_insert(event.at);
+                }
+                EventKind::Started | EventKind::Up => {
+                    outages.extend(down_since.remove(&event.name).map(|since| since..event.at));
+                }
+                _ => {}
+            }
+        }
+
+        let silent = self.gaps.iter().filter(|gap| gap.cause == Cause::NoAnswer);
+        let silent = silent.flat_map(|gap| &gap.nodes);
+        outages.extend(silent.filter_map(|node| Some(*down_since.get(node)?..self.end)));
+        outages
     }
 
     /// The events, oldest first.
@@ -340,12 +366,26 @@ mod tests {
     #[test]
     fn zooming_hides_no_sample_and_no_event() {
         let young = node("a", &[Some(1); 36]);
-        let zoomed = sum(vec![young.clone()]).zoomed(&[360, 720]);
+        let zoomed = sum(vec![young.clone()]).zoomed();
         assert_eq!((zoomed.start(), zoomed.samples().len()), (END - 350, 36));
         let started =
             changed(young, |it| it.events = vec![event(END - 355, EventKind::Started, "a")]);
-        assert_eq!(sum(vec![started]).zoomed(&[360, 720]).seconds(), 720);
-        assert_eq!(sum(vec![node("a", &[Some(1); 73])]).zoomed(&[360, 720]).seconds(), 3_600);
+        assert_eq!(sum(vec![started]).zoomed().seconds(), 370);
+        assert_eq!(sum(vec![node("a", &[Some(1); 360])]).zoomed().seconds(), 3_600);
+    }
+
+    #[test]
+    fn an_outage_lasts_from_the_failure_until_the_node_is_back() {
+        let a = changed(node("a", &[Some(1); 360]), |it| {
+            it.events = vec![
+                event(END - 900, EventKind::Down, "back"),
+                event(END - 800, EventKind::Up, "back"),
+                event(END - 700, EventKind::Down, "forgotten"),
+                event(END - 60, EventKind::Down, "dead"),
+            ];
+        });
+        let dead = NodeAnswer { node: "dead".into(), history: Err(Cause::NoAnswer) };
+        assert_eq!(sum(vec![a, dead]).outages(), [END - 900..END - 800, END - 60..END]);
     }
 
     #[test]

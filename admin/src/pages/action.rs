@@ -2,7 +2,7 @@
 
 use grapevine_protocol::documents::SeekDocument;
 
-use crate::words::{count, counted};
+use crate::words::counted;
 
 /// Declares each action with its name in forms, its words in a heading, and the notice after it.
 macro_rules! actions {
@@ -90,7 +90,9 @@ impl Action {
                 format!("{notice} {}.", counted(counts.again + counts.dropped, "dead letter"))
             }
             Self::Seek => format!("{notice} {}", replayed(counts)),
-            _ if counts.dropped > 0 => format!("{notice} Messages: {counts}."),
+            _ if counts.dropped > 0 => {
+                format!("{notice} That dropped {}.", counted(counts.dropped, "message"))
+            }
             _ => notice.to_owned(),
         }
     }
@@ -99,9 +101,9 @@ impl Action {
 /// What a replay has done to messages.
 fn replayed(counts: &SeekDocument) -> String {
     format!(
-        "To be redelivered: {}. Dropped: {}. Waiting: {}.",
-        count(counts.again),
-        count(counts.dropped),
-        count(counts.waiting)
+        "The replay redelivers {} and drops {}, which leaves {} waiting.",
+        counted(counts.again, "message"),
+        counted(counts.dropped, "message"),
+        counted(counts.waiting, "message")
     )
 }

@@ -96,7 +96,7 @@ fn found(frame: &Frame, sums: &ChannelSums, page: &ChannelPage, wanted: &Wanted)
         div { (blocking(frame, queue)) }
         (history(frame, wanted))
         (consumers(frame, &sums.clients, wanted))
-        (publishers(&page.publishers))
+        (publishers(&page.publishers, page.queue.as_ref()))
         section {
             h2 { (counted(sums.nodes.len(), "node")) }
             (wanted.beside(&columns, &sums.nodes, node))

@@ -18,7 +18,7 @@ pub(super) const FLOW: [Column; 4] = [
         "messages finished by consumers, averaged over the last ten \
         seconds",
     ),
-    number("Empty in").means("time until the backlog is gone, at the current rates"),
+    number("Empty in").means("time until no message is waiting, at the current rates"),
 ];
 
 /// How messages move through a queue, in words.

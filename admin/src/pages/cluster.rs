@@ -29,7 +29,7 @@ pub(super) fn cluster(frame: &Frame, found: &Cluster, wanted: &Wanted) -> String
     let members = &found.members;
     let body = html! {
         @if members.is_empty() {
-            h1 { "No gossip here" }
+            h1 { "These servers do not use gossip" }
             p { "None of the servers reports a cluster. They are stock NSQ servers, which do not \
                 gossip." }
         } @else {
@@ -87,13 +87,14 @@ fn verdict(frame: &Frame, members: &[MemberRow]) -> Markup {
         h1 {
             @if !rows.is_empty() {
                 (count(rows.len())) " of " (counted(members.len(), "member"))
-                " do not see all others"
+                " cannot see all others"
             } @else if !gone.is_empty() {
                 (count(gone.len())) " of " (counted(members.len(), "member"))
+                @if gone.len() == 1 { " is" } @else { " are" }
                 @if cut == 0 { " down" }
                 @else if cut == gone.len() { " partitioned" }
                 @else { " down or partitioned" }
-            } @else if members.len() == 1 { "One member, which is alone" }
+            } @else if members.len() == 1 { "The cluster has only one member" }
             @else { "All " (counted(members.len(), "member")) " see each other" }
         }
     }
@@ -347,11 +348,11 @@ mod tests {
         let whole = show(&[member("a", &[Right, Right]), member("b", &[Right, Right])]);
         assert!(whole.contains("All 2 members see each other"), "{whole}");
         let cut = show(&[member("a", &[Right, Missing]), member("b", &[Missing, Right])]);
-        assert!(cut.contains("2 of 2 members do not see all others"), "{cut}");
+        assert!(cut.contains("2 of 2 members cannot see all others"), "{cut}");
         assert!(cut.contains("<li>a does not see b</li>"), "{cut}");
         let down = show(&[member("a", &[Right, Gone]), member("b", &[])]);
-        assert!(down.contains("1 of 2 members down"), "{down}");
-        assert!(show(&[]).contains("No gossip here"));
+        assert!(down.contains("1 of 2 members is down"), "{down}");
+        assert!(show(&[]).contains("do not use gossip"));
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub(super) fn history(frame: &Frame, wanted: &Wanted) -> Markup {
     } }
 }
 
-/// The section of the first page, which has only the backlog and the rates.
+/// The section of the first page, which has only the waiting messages and the rates.
 pub(super) fn main_charts(frame: &Frame, wanted: &Wanted) -> Markup {
     html! {
         @if let Some(timeline) = &frame.timeline {
@@ -74,11 +74,15 @@ pub(super) fn main_charts(frame: &Frame, wanted: &Wanted) -> Markup {
 
 fn charts(charts: &[Chart], timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Markup {
     let span = timeline.request().span;
-    let timeline = &timeline.zoomed(shorter_lengths(span));
+    let timeline = &timeline.zoomed();
     let has_samples = timeline.samples().iter().any(Option::is_some);
     let has_charts = has_samples || timeline.gaps().is_empty();
     let times = Vec::from_iter(timeline.times().map(|time| clock.second(time)));
     let canvas = Canvas::new(timeline, clock);
+    let is_complete = charts.len() == CHARTS.len();
+    // The first page has little space, and names only the nodes that are missing now.
+    let listed_gaps = timeline.gaps().iter().filter(|gap| is_complete || gap.to == timeline.end());
+    let listed_gaps = Vec::from_iter(listed_gaps.cloned());
     html! { section id="history" {
         div class="heading" {
             h2 { "History" }
@@ -98,13 +102,8 @@ fn charts(charts: &[Chart], timeline: &Timeline, clock: &Clock, wanted: &Wanted)
         div {
             @if has_charts && !has_samples {
                 p class="small" { "The first values appear within " (span.step_in_words()) "." }
-            } @else if has_charts && timeline.seconds() < span.seconds() {
-                p class="small" {
-                    "No node has earlier values, so the charts show only a part of the "
-                    (span.name()) "."
-                }
             }
-            (gaps(timeline, clock))
+            (gaps(&listed_gaps, clock))
             @for (node, names) in timeline.left_out().iter().take(NAMED_MAX) {
                 (left_out(node, names))
             }
@@ -112,7 +111,7 @@ fn charts(charts: &[Chart], timeline: &Timeline, clock: &Clock, wanted: &Wanted)
                 p class="small" { "Further nodes have reached that limit. See their pages." }
             }
         }
-        @if charts.len() == CHARTS.len() {
+        @if is_complete {
             (marks::list(timeline.events(), clock))
             @if has_charts { (legend(span, clock)) }
         } @else if !timeline.events().is_empty() {
@@ -124,18 +123,9 @@ fn charts(charts: &[Chart], timeline: &Timeline, clock: &Clock, wanted: &Wanted)
     } }
 }
 
-/// The lengths of a time axis while history is shorter than its span, in seconds. Each has a round
-/// time between its labels.
-const fn shorter_lengths(span: Span) -> &'static [i64] {
-    match span {
-        Span::Hour => &[6 * 60, 12 * 60, 30 * 60],
-        Span::Day => &[3_600, 3 * 3_600, 6 * 3_600, 12 * 3_600],
-    }
-}
-
 /// Says which nodes the sums lack, and why.
-fn gaps(timeline: &Timeline, clock: &Clock) -> Markup {
-    let (first, others) = timeline.gaps().split_at(timeline.gaps().len().min(NAMED_MAX));
+fn gaps(gaps: &[Gap], clock: &Clock) -> Markup {
+    let (first, others) = gaps.split_at(gaps.len().min(NAMED_MAX));
     let items = |gaps: &[Gap]| {
         html! { ul class="gaps" {
             @for gap in gaps {
@@ -171,8 +161,7 @@ fn gap_in_words(gap: &Gap, clock: &Clock) -> String {
         Cause::Gone => "A node that leaves takes its history with it.",
         Cause::NotRecorded => "A node has no history from before its start, or while it hangs.",
     };
-    let verb = if gap.nodes.len() == 1 { "is" } else { "are" };
-    format!("{nodes} {verb} missing{when}. {why}")
+    format!("The charts leave out {nodes}{when}. {why}")
 }
 
 fn left_out(node: &str, left_out: &LeftOut) -> Markup {
@@ -201,7 +190,8 @@ fn legend(span: Span, clock: &Clock) -> Markup {
             dt { "Finished" } dd { "acknowledgements per second, counted once for each channel" }
             dt { "Oldest message" } dd { "age of the oldest waiting message; " (level) }
             dt { "Dropped" } dd { "messages that a limit or message_ttl dropped in " (step) }
-            dt { "Dashed line" } dd { "the sum lacks some nodes, so the true value may be higher" }
+            dt { "Red area" } dd { "a node was down" }
+            dt { "Bar below a chart" } dd { "some nodes are left out, so values may be too low" }
             dt { "Times" } dd { "are in " (clock.zone()) }
             dt { "Values" } dd { "point at a chart, touch it, or use the arrow keys on it" }
         }
@@ -228,19 +218,19 @@ mod tests {
     }
 
     #[test]
-    fn a_line_breaks_where_data_is_missing_and_is_dashed_where_a_node_is() {
+    fn a_line_breaks_where_data_is_missing_and_a_bar_shows_where_a_node_is() {
         let a = node("a", &[Some(1), None, Some(1), Some(2), Some(2), Some(3)]);
         let page = show(vec![a, node("b", &[Some(1), Some(1)])]);
-        assert!(page.contains(r#"class="line first" d="M34 125h0L35 0""#), "{page}");
-        let partial = r#"class="line partial first" d="M30 375h0M32 375h0L33 250""#;
-        assert!(page.contains(partial) && page.contains(r#"||1||1|2|3|4""#), "{page}");
-        assert!(page.contains("b is missing from "), "{page}");
+        let line = r#"class="line first" d="M0 375h0M2 375h0L3 250M4 125h0L5 0""#;
+        assert!(page.contains(line) && page.contains(r#""1||1|2|3|4""#), "{page}");
+        assert!(page.contains(r#"class="partial" x="30.00%" width="40.00%""#), "{page}");
+        assert!(page.contains("The charts leave out b from "), "{page}");
     }
 
     #[test]
     fn nodes_without_history_get_a_sentence_and_no_chart() {
         let page = show(vec![NodeAnswer { node: "a".into(), history: Err(Cause::Unsupported) }]);
-        assert!(page.contains("a is missing. A stock nsqd") && !page.contains("<figure"), "{page}");
+        assert!(page.contains("leave out a. A stock nsqd") && !page.contains("<figure"), "{page}");
     }
 
     #[test]

@@ -9,10 +9,10 @@ use super::topics::any_node;
 /// The pages that users of the admin need most, with their subjects.
 const PAGES: [(&str, &str); 8] = [
     ("tools.md", "This admin, its charts, and the commands"),
-    ("troubleshooting.md", "Each trouble, and what helps"),
+    ("troubleshooting.md", "Each problem that the admin reports, and what to do"),
     ("queues.md", "Policies, limits, dead letters and replay"),
     ("ordering.md", "Ordering by key, and deduplication"),
-    ("operations.md", "Draining and removing nodes, full disks, failures"),
+    ("operations.md", "Replacing, adding and removing nodes, and full disks"),
     ("replication.md", "Replicas and failover"),
     ("simulation.md", "Simulating outages and network partitions"),
     ("http-api.md", "Every HTTP request"),

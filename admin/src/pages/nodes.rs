@@ -10,7 +10,7 @@ use super::numbers::{ACTION, number, numbers, past_cell, text};
 use super::troubles::About;
 use crate::health::{Backlog, Disk, Health, NodeHealth, NodeState};
 use crate::sums::{Key, Metric, signed};
-use crate::words::{count, counted, lasted, size};
+use crate::words::{count, counted, counted_are, lasted, size};
 
 impl Listed for NodeHealth {
     fn name(&self) -> String {
@@ -48,7 +48,7 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
         text("Node").means("the address of its HTTP port"),
         number("Unfinished").means(
             "messages that are waiting, in flight or deferred, counted once for each channel; for \
-             an unreachable node, the last known number",
+             a node that is down, those that have not failed over",
         ),
         number("Only here").means("messages without a replica on another node, which would be lost \
             with this disk"),
@@ -65,7 +65,7 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
     let body = html! {
         h1 {
             (headline(rows.len(), "node"))
-            @if unwell > 0 { ", " (count(unwell)) " unhealthy" }
+            @if unwell > 0 { ", " (counted(unwell, "node")) " unhealthy" }
             @if old > 0 { ", " (count(old)) " with an old version" }
         }
         (frame.views_of_nodes("nodes"))
@@ -141,11 +141,24 @@ pub(super) fn state(node: &NodeHealth) -> Markup {
             " " span class="tag paused" {
                 @match node.backlog.unwrap_or_default().unfinished {
                     0 => "drained, nothing left",
-                    left => { "draining, " (count(left)) " left" }
+                    left => { "draining, " (counted(left, "message")) " left" }
                 }
             }
         }
     }
+}
+
+/// What a visitor must know before a node is forgotten. `only_here`: its messages that are known to
+/// have no replica.
+pub(super) fn cost_of_forgetting(name: &str, only_here: u64) -> String {
+    let loss = match only_here {
+        0 => "Any message without a replica stays on its disk.".to_owned(),
+        _ => format!("{} stored only on its disk.", counted_are(only_here, "message")),
+    };
+    format!(
+        "Use this for a node that will never return. The other nodes stop waiting for {name}, and \
+         rebuild its replicas. {loss}"
+    )
 }
 
 /// The button that fits the state of a member.
@@ -155,22 +168,14 @@ pub(super) fn actions(frame: &Frame, node: &NodeHealth) -> Markup {
     let Backlog { unfinished, only_here } = node.backlog.unwrap_or_default();
     match node.state {
         NodeState::Down => {
-            let loss = match node.backlog {
-                Some(_) => format!("Only its disk has {}.", counted(only_here, "message")),
-                None => "Messages without another replica stay on its disk.".to_owned(),
-            };
-            let consequence = format!(
-                "Use this for a node that will never return. The other nodes stop listing {name}, \
-                 and deliver its replicated messages at once. {loss}"
-            );
-            confirm(to, "forget", "Forget", name, &consequence)
+            confirm(to, "forget", "Forget", name, &cost_of_forgetting(name, only_here))
         }
         _ if node.uptime.is_none() || !node.row.is_grapevine() => html! {},
         _ if node.is_draining => button(to, "undrain", "End the drain"),
         _ => {
             let consequence = format!(
-                "{name} refuses all publishes until the drain is ended, even after a restart. \
-                 Consumers still receive its messages: {}.",
+                "{name} refuses all publishes until the drain is ended, even after a restart. It \
+                 has {} to deliver, or to hand over to other nodes.",
                 counted(unfinished, "message")
             );
             confirm(to, "drain", "Drain", name, &consequence)

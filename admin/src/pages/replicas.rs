@@ -9,7 +9,7 @@ use super::list::{Listed, Wanted};
 use super::numbers::{Column, number, row_head, text};
 use super::troubles::About;
 use crate::sums::{Replicas, ReplicasRow, signed};
-use crate::words::{count, counted, listed};
+use crate::words::{count, counted, counted_are, listed};
 
 /// Most nodes named in one cell. The others are only counted.
 const NODES_MAX: usize = 8;
@@ -70,11 +70,11 @@ fn verdict(found: &Replicas) -> Markup {
         } @else if behind == 0 {
             h1 { "All messages are fully replicated" }
         } @else {
-            h1 class="bad" { (counted(behind, "message")) " under-replicated" }
+            h1 class="bad" { (counted_are(behind, "message")) " under-replicated" }
         }
         @if old > 0 {
             p class="bad" {
-                "Messages that need an operator's decision: " (count(old))
+                "An operator must decide about " (counted(old, "message"))
                 ". Their topic was deleted, or their node was offline for so long that it cannot \
                  know which are finished. To deliver them all, send POST /replicas/serve?node=ID \
                  to that node, with its own id."
@@ -123,7 +123,7 @@ mod tests {
         assert!(whole.contains("All messages are fully replicated"), "{whole}");
         assert!(whole.contains("n7:1 and 2 more") && whole.contains("&lt;t&gt;"), "{whole}");
         let behind = show(vec![ReplicasRow { behind: 7, old: 4, ..row }]);
-        assert!(behind.contains("7 messages under-replicated"), "{behind}");
-        assert!(behind.contains("decision: 4"), "{behind}");
+        assert!(behind.contains("7 messages are under-replicated"), "{behind}");
+        assert!(behind.contains("decide about 4 messages"), "{behind}");
     }
 }

@@ -119,7 +119,7 @@ fn found(frame: &Frame, to: &str, sums: &TopicSums, page: &TopicPage, wanted: &W
             } @else { (channel_table(frame, sums, wanted)) }
         }
         (history(frame, wanted))
-        (publishers(&page.publishers))
+        (publishers(&page.publishers, page.queue.as_ref()))
         section {
             h2 { (counted(sums.nodes.len(), "node")) }
             (node_table(frame, sums, wanted))

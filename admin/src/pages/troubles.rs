@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 
 use super::frame::Frame;
+use super::remedies::{Remedy, remedy};
 use crate::health::{Kind, Level, NodeState, Trouble};
 use crate::words::{counted, listed};
 
@@ -40,6 +41,14 @@ const fn class(level: Level) -> &'static str {
         Level::Error => "error",
         Level::Warning => "warning",
         Level::Notice => "info",
+    }
+}
+
+const fn label(level: Level) -> &'static str {
+    match level {
+        Level::Error => "Error",
+        Level::Warning => "Warning",
+        Level::Notice => "Notice",
     }
 }
 
@@ -104,35 +113,43 @@ impl Frame {
         let more = health.troubles.len() - shown.len();
         // On a phone, all lines but the first are folded.
         let (first, others) = shown.split_at(usize::from(!health.is_well).min(shown.len()));
-        let folded = if health.is_well { "notice" } else { "other trouble" };
-        let line = |trouble: &Trouble| {
-            html! { li class=(class(trouble.level)) {
-                a href=(self.link_of(trouble)) { (trouble.text) }
-                @if trouble.level < Level::Notice { small { (with_code(&trouble.advice)) } }
-            } }
-        };
+        let folded = if health.is_well { "notice" } else { "other problem" };
         html! { section class="health" aria-label="Health of the cluster" {
             ul {
                 @if health.is_well {
                     li class="well" { "All is well on " (counted(health.nodes.len(), "node")) "." }
                 }
-                @for trouble in first { (line(trouble)) }
+                @for trouble in first { (self.trouble(trouble)) }
             }
             @if !others.is_empty() {
                 details {
                     summary { (counted(others.len(), folded)) }
-                    ul { @for trouble in others { (line(trouble)) } }
+                    ul { @for trouble in others { (self.trouble(trouble)) } }
                 }
             }
             @if more > 0 {
                 p class="more" {
                     @if matches!(about, About::All) {
-                        (counted(more, "more trouble")) ": see "
+                        "There " (if more == 1 { "is " } else { "are " })
+                        (counted(more, "more problem")) ". See the "
                         a href=(self.link(&["channels"])) { "channels" } " and "
-                        a href=(self.link(&["nodes"])) { "nodes" }
-                    } @else { a href=(self.home()) { (counted(more, "more trouble")) } }
+                        a href=(self.link(&["nodes"])) { "nodes" } "."
+                    } @else { a href=(self.home()) { (counted(more, "more problem")) } }
                 }
             }
+        } }
+    }
+
+    fn trouble(&self, trouble: &Trouble) -> Markup {
+        let remedy = remedy(self, trouble);
+        let advice = remedy.as_ref().map_or(trouble.advice.as_str(), |it| it.advice);
+        html! { li class=(class(trouble.level)) {
+            span class="level" { (label(trouble.level)) }
+            div class="what" {
+                a href=(self.link_of(trouble)) { (with_code(&trouble.text)) }
+                @if trouble.level < Level::Notice { small { (with_code(advice)) } }
+            }
+            @if let Some(Remedy { buttons, .. }) = remedy { div class="remedy" { (buttons) } }
         } }
     }
 

@@ -126,14 +126,14 @@ impl NodeSet {
         if let Some(node) = self.names.iter().position(|it| it == name).or(name.parse().ok()) {
             return self.check(key, &[node]);
         }
-        let list = |names: Vec<&String>| grapevine_format::listed(names, NAMES_SHOWN_MAX);
+        let list = |names: Vec<&String>| grapevine_format::bracketed(names, NAMES_SHOWN_MAX);
         let regions = list(self.regions.keys().collect());
-        let mut message = format!("there is no region \"{name}\"; regions are [{regions}]");
+        let mut message = format!("there is no region \"{name}\"; regions are {regions}");
         if !self.zones.is_empty() {
-            message += &format!(", zones are [{}]", list(self.zones.keys().collect()));
+            message += &format!(", zones are {}", list(self.zones.keys().collect()));
         }
         if !self.names.is_empty() {
-            message += &format!(", names of nodes are [{}]", list(self.names.iter().collect()));
+            message += &format!(", names of nodes are {}", list(self.names.iter().collect()));
         }
         key.refuse(format!("{message}. Nodes are {FORMS}"))
     }

@@ -145,16 +145,16 @@ fn sentence(need: &Need) -> String {
         Need::Node(absent) => {
             let name = absent.address.clone().unwrap_or_else(|| absent.node.to_string());
             format!(
-                "{name} is away and must get replicas; start it, or run \
-                 `grapevine members forget {name}`"
+                "{name} must get replicas, but is not running (if it will not return, run \
+                 `grapevine members forget {name}`)"
             )
         }
-        Need::DiskSpace => "a node has no disk space; `grapevine status` names it".to_owned(),
+        Need::DiskSpace => "a node is out of disk space (`grapevine status` names it)".to_owned(),
         Need::Retained(messages) => {
             format!("{} must move to other nodes", counted(*messages, "retained message"))
         }
         Need::OldReplicas(messages) => format!(
-            "{} in old replicas may be nowhere else; `grapevine status` says what to do",
+            "{} in old replicas may exist nowhere else (`grapevine status` says what to do)",
             counted(*messages, "message")
         ),
         Need::Finished => "another node must learn which messages are finished".to_owned(),

@@ -15,11 +15,13 @@ use grapevine_http::{ApiError, BodyError, Query, content_length, discard, read_b
 use grapevine_protocol::documents::REPEATS_HEADER;
 use grapevine_protocol::{parse_mpub, split_mpub_lines};
 use grapevine_storage::Batch;
+use http::request::Parts;
 use http::{HeaderValue, header};
 use tokio::sync::Mutex;
 
 use super::delay::{DelayError, delay_of};
 use super::topics::topic_name;
+use crate::http_publishers::Sender;
 use crate::topic::push_with_keys;
 use crate::{Node, StoreError, Topic, forward};
 
@@ -92,14 +94,14 @@ impl IntoResponse for Published {
 /// `POST /pub`: one message.
 pub(super) async fn publish_one(State(node): State<Arc<Node>>, request: Request) -> Response {
     let (parts, mut body) = request.into_parts();
-    let outcome = store_one(&node, parts.uri.query(), &mut body).await;
+    let outcome = store_one(&node, &parts, &mut body).await;
     answer_of_node(&node, parts.uri.query(), outcome, body).await
 }
 
 /// `POST /mpub`: many messages, one a line or in the binary form of the `MPUB` command.
 pub(super) async fn publish_many(State(node): State<Arc<Node>>, request: Request) -> Response {
     let (parts, mut body) = request.into_parts();
-    let outcome = store_many(&node, parts.uri.query(), &mut body).await;
+    let outcome = store_many(&node, &parts, &mut body).await;
     answer_of_node(&node, parts.uri.query(), outcome, body).await
 }
 
@@ -127,7 +129,7 @@ pub(super) fn lacks_space_for(node: &Node, query: Option<&str>) -> bool {
 
 pub(super) async fn store_one(
     node: &Node,
-    query: Option<&str>,
+    request: &Parts,
     body: &mut Body,
 ) -> Result<Published, ApiError> {
     let bytes_max = node.options.max_msg_size;
@@ -142,25 +144,27 @@ pub(super) async fn store_one(
     if message.is_empty() {
         return Err(ApiError::bad_request("MSG_EMPTY"));
     }
-    let query = parse_query(query)?;
+    let query = parse_query(request.uri.query())?;
     let topic = topic(node, &query).await?;
     let deliver_at = deliver_at(node, &query)?;
     let mut batch = Batch::with_capacity(message.len() + RECORD_BYTES);
     let extractor = topic.keys().extractor();
     push_with_keys(&mut batch, &message, deliver_at, extractor.as_deref(), named(&query));
-    store(node, &topic, batch).await
+    let published = store(node, &topic, batch).await?;
+    note_publisher(node, &topic, request, 1);
+    Ok(published)
 }
 
 pub(super) async fn store_many(
     node: &Node,
-    query: Option<&str>,
+    request: &Parts,
     body: &mut Body,
 ) -> Result<Published, ApiError> {
     let bytes_max = node.options.max_body_size;
     if content_length(body).is_some_and(|length| length > bytes_max) {
         return Err(BODY_TOO_BIG);
     }
-    let query = parse_query(query)?;
+    let query = parse_query(request.uri.query())?;
     let topic = topic(node, &query).await?;
     let content = read_body(body, usize::try_from(bytes_max).unwrap_or(usize::MAX)).await;
     let content = content.map_err(|error| match error {
@@ -177,17 +181,24 @@ pub(super) async fn store_many(
     let push = |batch: &mut Batch, body: &[u8]| {
         push_with_keys(batch, body, deliver_at, extractor.as_deref(), named)
     };
-    if is_binary {
+    let (published, size) = if is_binary {
         // Errors have the codes of `MPUB` without `E_`.
         let limit = |bytes: u64| u32::try_from(bytes).unwrap_or(u32::MAX);
         let messages = parse_mpub(&content, limit(node.options.max_msg_size), limit(bytes_max))
             .map_err(|error| ApiError::too_large(error.code.http_message()))?;
         let size = Size { messages: messages.len(), bytes: content.len() };
-        store_in_batches(node, &topic, size, messages, push).await
+        (store_in_batches(node, &topic, size, messages, push).await?, size)
     } else {
         let size = measure_lines(node, &content)?;
-        store_in_batches(node, &topic, size, split_mpub_lines(&content), push).await
-    }
+        (store_in_batches(node, &topic, size, split_mpub_lines(&content), push).await?, size)
+    };
+    note_publisher(node, &topic, request, size.messages);
+    Ok(published)
+}
+
+fn note_publisher(node: &Node, topic: &Topic, request: &Parts, messages: usize) {
+    let now = node.registry.clock().moment();
+    node.http_publishers.note(now, topic.name(), Sender::of(request), messages);
 }
 
 /// Stores the messages of a request. Only a huge number of them takes more than one batch.

@@ -77,10 +77,11 @@ fn report(node: &Node, selection: &Selection) -> Report {
     if let Selection::One { topic, channel } = selection {
         // The settings hold also for a queue that is too new to be measured.
         let name = TopicName::new(topic).ok();
-        let settings = name.map(|it| settings(registry, &it, channel)).unwrap_or_default();
+        let settings = name.as_ref().map(|it| settings(registry, it, channel)).unwrap_or_default();
+        let http_publishers = name.map(|it| node.http_publishers.of_topic(&it)).unwrap_or_default();
         let topic = topic.clone();
         let channel = channel.clone();
-        queues.push(Queue { topic, channel, settings, ..Queue::default() });
+        queues.push(Queue { topic, channel, settings, http_publishers, ..Queue::default() });
     }
     let backlog = registry.backlog();
     let mut troubles = crate::troubles::of(node, backlog.unfinished);

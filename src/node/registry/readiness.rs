@@ -10,9 +10,9 @@ use super::Registry;
 use crate::health::DISK_HANGS;
 use crate::topic::StoreError;
 
-pub(crate) const TOO_FEW_NODES: &str =
+const TOO_FEW_NODES: &str =
     "too few nodes are reachable for -min-replicas or -safety; publishes are refused";
-pub(crate) const LIMIT_REACHED: &str = "-max-disk-bytes is reached; publishes are refused";
+const LIMIT_REACHED: &str = "-max-disk-bytes is reached; publishes are refused";
 
 impl Registry {
     /// Whether publishes are refused because the node drains.

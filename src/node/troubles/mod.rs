@@ -4,7 +4,7 @@ pub(crate) mod alone;
 pub(crate) mod older_policies;
 
 use grapevine_admin::health::{Kind, OwnTrouble};
-use grapevine_admin::words::{count, counted, lasted};
+use grapevine_admin::words::{counted, counted_are, counted_have, lasted};
 use grapevine_clock::unix_seconds;
 use grapevine_gossip::agent::{Member, TransitionKind};
 use grapevine_net::tls::TlsFiles;
@@ -16,30 +16,36 @@ use self::older_policies::why_unreadable;
 use crate::node::Node;
 use crate::peer_reports::stops::JOIN_SECONDS_MAX;
 use crate::registry::Registry;
-use crate::registry::readiness::{LIMIT_REACHED, TOO_FEW_NODES};
 use crate::stalls;
 
-const DISK_LOW: &str = "less than a tenth of the disk space for messages is left";
+const DISK_LOW: &str = "Less than a tenth of the disk space for messages is left.";
+const DISK_FULL: &str = "The disk is full, so publishes are refused.";
+const DISK_SLOW: &str = "The disk is slow, so clients have to wait.";
+const LIMIT_REACHED: &str = "The node has reached -max-disk-bytes, so publishes are refused.";
+const TOO_FEW_NODES: &str =
+    "Publishes are refused, because too few nodes are reachable for -safety or -min-replicas.";
+const ALL_DRAINING: &str = "All nodes are draining, so publishes are refused.";
 
 fn wrong_key(caller: std::net::IpAddr) -> String {
-    format!("a node at {caller} with another -gossip-key-file tries to join, and is refused")
+    format!("A node at {caller} is trying to join with another gossip key, and is refused.")
 }
 
 /// The sentence about unfinished messages that are damaged in this node's replicas.
 fn damage_trouble(registry: &Registry) -> Option<String> {
     let damage = registry.replication().damage();
     let outlook = match damage.unrepairable {
-        0 => "they are being fetched from another replica",
-        _ => "they wait for an absent node with another replica; check this disk",
+        0 => "The node is repairing the damage from another replica",
+        _ => "The repair is waiting for a node that has another replica, and is down",
     };
-    let messages = counted(damage.messages, "damaged message");
-    (damage.messages > 0).then(|| format!("its replicas have {messages}; {outlook}"))
+    let messages = counted_are(damage.messages, "message");
+    (damage.messages > 0).then(|| format!("{messages} damaged on its disk. {outlook}."))
 }
 
 fn drain_trouble(node: &Node, unfinished: u64) -> String {
     let is_needed = unfinished == 0 && !node.drain.is_complete();
     let more = if is_needed { ", but other nodes still need it" } else { "" };
-    format!("draining, and accepts no new messages; {} left{more}", count(unfinished))
+    let left = counted(unfinished, "message");
+    format!("The node is draining, and accepts no new messages. It has {left} left{more}.")
 }
 
 /// The sentence about messages of an absent node whose topic was deleted meanwhile.
@@ -48,7 +54,8 @@ fn withheld_trouble(registry: &Registry) -> Option<String> {
     let (me, _) = registry.replication().identity();
     (messages > 0).then(|| {
         format!(
-            "holds back {} of a deleted topic; POST /replicas/serve?node={me} delivers them",
+            "The node holds back {} of a topic that has been deleted. The request \
+             POST /replicas/serve?node={me} starts the delivery.",
             counted(messages, "message")
         )
     })
@@ -60,8 +67,8 @@ fn old_replicas_trouble(registry: &Registry) -> Option<String> {
     let (me, _) = registry.replication().identity();
     (messages > 0).then(|| {
         format!(
-            "holds back {} in old replicas, which may be finished or nowhere else; \
-             POST /replicas/serve?node={me} delivers them",
+            "The node holds back {} in old replicas, because it cannot find out what is finished. \
+             The request POST /replicas/serve?node={me} starts the delivery.",
             counted(messages, "message")
         )
     })
@@ -70,25 +77,26 @@ fn old_replicas_trouble(registry: &Registry) -> Option<String> {
 /// The sentence about messages that lack replicas.
 fn replication_trouble(registry: &Registry) -> Option<String> {
     let why = match registry.replication().why_under_replicated(registry.clock().moment())? {
-        Shortage::Copying => "they are being copied".to_owned(),
-        Shortage::Backlog => "they are being copied, which needs disk space here, and with \
-            in_order a moment in which consumers hold none"
+        Shortage::Copying => "The missing replicas are being made".to_owned(),
+        Shortage::Backlog => "The missing replicas are being made, which needs disk space on this \
+            node. An ordered topic also needs a moment with no message in flight"
             .to_owned(),
         Shortage::Failover if missing_streams_trouble(registry).is_some() => {
-            "the link to the node that delivers them may be cut".to_owned()
+            "The link to the node that delivers the messages may be down".to_owned()
         }
         Shortage::Failover => {
-            "the node that delivered them is away, and a failover is due".to_owned()
+            "The node that delivered the messages is down, and a failover is due".to_owned()
         }
         Shortage::RepairIn(time) => format!(
-            "a node with replicas is away, and is replaced in {} (-repair-after)",
+            "A node with replicas is down, and another node will take its place in {} \
+             (-repair-after)",
             lasted(time.as_secs())
         ),
-        Shortage::TooFewNodes => "too few nodes are reachable or have disk space".to_owned(),
+        Shortage::TooFewNodes => "Too few nodes are reachable and have disk space".to_owned(),
     };
     let missing = registry.replication().under_replicated_messages();
-    let messages = counted(missing, "message");
-    (missing > 0).then(|| format!("{messages} with fewer replicas than configured; {why}"))
+    let messages = counted_have(missing, "message");
+    (missing > 0).then(|| format!("{messages} fewer replicas than configured. {why}."))
 }
 
 /// Missing replicas are only a notice while a node restarts or joins, unless one is down.
@@ -124,18 +132,22 @@ fn all_drain(registry: &Registry) -> bool {
     registry.is_draining() && !registry.cluster().handle().members().iter().any(accepts)
 }
 
-const NO_CONNECTIONS: &str = "other nodes cannot connect to its gossip port over TCP, so it is the \
-    home of no topic; check its firewall and -gossip-advertise-address";
+const NO_CONNECTIONS: &str = "Other nodes cannot connect to its gossip port over TCP, so it \
+    cannot be the home of a topic. Check its firewall and its -gossip-advertise-address.";
 
 /// Gossip needs only UDP, so it does not notice a firewall that blocks TCP.
 fn missing_streams_trouble(registry: &Registry) -> Option<String> {
     let missing = registry.replication().lock().streams.long_missing();
     // A node whose disk hangs may not get to open its streams.
     let (first, others) = missing.split_first().filter(|_| !registry.health().is_hanging())?;
-    let more =
-        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    let more = if others.is_empty() {
+        String::new()
+    } else {
+        format!(" and {}", counted(others.len(), "more member"))
+    };
     Some(format!(
-        "it has no replication stream to the member at {first}{more}; open the gossip port for TCP"
+        "The node has no replication stream to the member at {first}{more}. The gossip port must \
+         be open for TCP."
     ))
 }
 
@@ -155,9 +167,7 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
     let now = unix_seconds();
 
     let storage = || match registry.health().is_disk_full() {
-        true => {
-            format!("the disk is full; publishes are refused{}", registry.disk_space().advice())
-        }
+        true => format!("{DISK_FULL}{}", registry.disk_space().advice()),
         false => registry.health().text().trim_start_matches("NOK - ").to_owned(),
     };
     let is_ok = registry.health().is_ok();
@@ -172,8 +182,8 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
             TOO_FEW_NODES,
         ),
         (registry.replication().takes_no_connections(), Kind::Link, NO_CONNECTIONS),
-        (all_drain(registry), Kind::AllDraining, "all nodes drain, so publishes are refused"),
-        (is_ok && stalls::is_slow(), Kind::DiskSlow, "the disk is slow; clients wait for it"),
+        (all_drain(registry), Kind::AllDraining, ALL_DRAINING),
+        (is_ok && stalls::is_slow(), Kind::DiskSlow, DISK_SLOW),
         (
             is_ok && registry.disk_space().is_low() && !registry.disk_space().is_over(),
             Kind::DiskLow,
@@ -194,7 +204,7 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
         withheld_trouble(registry).map(|text| (Kind::HeldBack, text)),
         old_replicas_trouble(registry).map(|text| (Kind::HeldBack, text)),
         replication_trouble(registry).map(|text| (kind_of_missing_replicas(node, now), text)),
-        (!registry.startup().is_over()).then(|| (Kind::Starting, registry.startup().text())),
+        (!registry.startup().is_over()).then(|| (Kind::Starting, registry.startup().sentence())),
         registry.is_draining().then(|| (Kind::Draining, drain_trouble(node, unfinished))),
     ];
     let fixed = fixed.into_iter().filter(|it| it.0).map(|(_, kind, text)| (kind, text.to_owned()));

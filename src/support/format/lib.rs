@@ -40,13 +40,25 @@ pub fn size(bytes: u64) -> String {
     }
 }
 
-/// `a, b and 3 more`, with at most `most` names.
+/// `a, b and c`, or `a, b and 3 more`, with at most `most` names.
 pub fn listed<'a>(names: impl IntoIterator<Item = &'a String>, most: usize) -> String {
     let names = Vec::from_iter(names.into_iter().map(String::as_str));
-    match names.len().saturating_sub(most) {
-        0 => names.join(", "),
-        more => format!("{} and {} more", names[..most].join(", "), count(more)),
+    match (names.len().saturating_sub(most), &names[..]) {
+        (0, [others @ .., last]) if !others.is_empty() => {
+            format!("{} and {last}", others.join(", "))
+        }
+        (0, _) => names.concat(),
+        (more, _) => format!("{} and {} more", names[..most].join(", "), count(more)),
     }
+}
+
+/// `[a, b, c]`, or `[a, b and 3 more]`: a group among others in a sentence.
+pub fn bracketed<'a>(names: impl IntoIterator<Item = &'a String>, most: usize) -> String {
+    let names = Vec::from_iter(names);
+    if names.len() > most {
+        return format!("[{}]", listed(names, most));
+    }
+    format!("[{}]", Vec::from_iter(names.iter().map(|name| name.as_str())).join(", "))
 }
 
 /// A time in its two largest units.

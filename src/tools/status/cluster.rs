@@ -15,7 +15,7 @@ pub(super) struct ClusterDocument {
     /// Whether there are notices at most, and all nodes agree.
     #[serde(rename = "well")]
     pub(super) is_well: bool,
-    /// What new messages survive, and how many messages are on one disk.
+    /// What new messages survive, and how many messages have no replica.
     pub(super) survives: String,
     /// The worst first.
     pub(super) troubles: Vec<Trouble>,

@@ -21,14 +21,14 @@ use super::replicated::wait_for_cluster;
 pub struct StatusFlags {
     #[command(flatten)]
     node: AnyNode,
-    /// number of channels shown, the deepest first; 0: all
+    /// number of channels to show, those with the most waiting messages first; 0 shows all
     #[arg(long, value_name = "int", default_value = "10", value_parser = count)]
     channels: u64,
-    /// first wait until all nodes are back and all messages have their replicas; the exit code then
-    /// says only whether that has happened
+    /// first wait until all nodes are running and all messages have their replicas; the exit code
+    /// then says only whether that has happened
     #[arg(long)]
     wait: bool,
-    /// the longest time for -wait
+    /// how long -wait waits at most
     #[arg(long, value_name = "duration", default_value = "1h", value_parser = positive)]
     timeout: Duration,
 }

@@ -113,7 +113,7 @@ async fn persistent_disagreements(
     if disagreements(&before, &before).is_empty() {
         return Vec::new();
     }
-    progress.say("nodes disagree; asking again");
+    progress.say("The nodes disagree, so they are asked again");
     tokio::time::sleep(PROPAGATION_TIME).await;
     let (now, _) = split(servers.get_all(&names, "/members", Timeout::Full).await);
     disagreements(&before, &now)

@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use grapevine_admin::health::{Kind, Level, NodeState, TopicHome, Trouble};
-use grapevine_admin::words::{counted, plain};
+use grapevine_admin::health::{Level, NodeState, TopicHome, Trouble};
+use grapevine_admin::words::{counted, counted_are, plain};
+use grapevine_broker::DEAD_SUFFIX;
 use grapevine_format::lasted_briefly;
 
 use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus};
@@ -30,30 +31,15 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
         .map(|node| node.version.as_str())
         .filter(|version| !version.is_empty())
         .collect();
-    let bad = cluster.nodes.iter().filter(|node| !node.state.is_well()).count();
     let mut text = troubles(cluster);
-    text += &format!(
-        "{}, {}; version {}; asked {}\n",
-        counted(cluster.nodes.len(), "node"),
-        match bad {
-            0 if cluster.is_well => "all well".to_owned(),
-            0 if cluster.disagreements.is_empty() => "all up".to_owned(),
-            0 => "they disagree".to_owned(),
-            _ => format!("{bad} unhealthy"),
-        },
-        versions.iter().copied().collect::<Vec<_>>().join(" and "),
-        cluster.asked,
-    );
+    text += &format!("{}\n", verdict(cluster));
     if !cluster.survives.is_empty() {
         text += &format!("{}\n", cluster.survives);
     }
     text += "\n";
     text += &nodes(&cluster.nodes, versions.len() > 1, now);
     let notices = cluster.troubles.iter().filter(|it| it.level == Level::Notice);
-    // The table has the notices about nodes, but not about those that are stopped.
-    let is_in_table =
-        |it: &Trouble| it.topic.is_empty() && it.messages == 0 && it.kind != Kind::TwoNodes;
-    let notices = Vec::from_iter(notices.filter(|it| !is_in_table(it)));
+    let notices = Vec::from_iter(notices);
     if !notices.is_empty() {
         text += &format!("\n{}", sentences(&notices));
     }
@@ -64,20 +50,36 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
         text += &format!("\n{}", homes(&cluster.homes));
     }
     if !cluster.disagreements.is_empty() {
-        text += "\nnodes disagree:\n";
+        text += "\nThe nodes disagree:\n";
         for disagreement in cluster.disagreements.iter().take(DISAGREEMENTS_MAX) {
             let node = &disagreement.node;
             let about = &disagreement.about;
             text += &match disagreement.what {
-                Mistake::Missing => format!("  {node} does not see {about}\n"),
+                Mistake::Missing => format!("  {node} does not see {about}.\n"),
                 Mistake::Outdated => {
-                    format!("  {node} has an outdated list of the topics of {about}\n")
+                    format!("  {node} has an outdated list of the topics of {about}.\n")
                 }
             };
         }
-        text += &more(cluster.disagreements.len(), DISAGREEMENTS_MAX, "");
+        text += &more(cluster.disagreements.len(), DISAGREEMENTS_MAX, "disagreement");
     }
-    text
+    let versions = Vec::from_iter(versions).join(" and ");
+    let version = if versions.is_empty() { "is not known" } else { "is " };
+    text + &format!(
+        "\nThe first node asked was {}. The version {version}{versions}.\n",
+        cluster.asked
+    )
+}
+
+fn verdict(cluster: &ClusterDocument) -> String {
+    let unhealthy = cluster.nodes.iter().filter(|node| !node.state.is_well()).count();
+    let state = match unhealthy {
+        0 if cluster.is_well => "all well".to_owned(),
+        0 if cluster.disagreements.is_empty() => "all up".to_owned(),
+        0 => "which disagree about each other".to_owned(),
+        _ => format!("and {} unhealthy", counted_are(unhealthy as u64, "node")),
+    };
+    format!("The cluster has {}, {state}.", counted(cluster.nodes.len(), "node"))
 }
 
 /// What needs an operator, and an empty line after it.
@@ -97,7 +99,7 @@ fn sentences(troubles: &[&Trouble]) -> String {
             text += &format!("  {}\n", plain(&of_kind[0].advice));
         }
     }
-    text + &more(troubles.len(), TROUBLES_MAX, "; -json has all")
+    text + &more(troubles.len(), TROUBLES_MAX, "problem")
 }
 
 fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
@@ -105,8 +107,17 @@ fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
     if sorted.len() > NODES_MAX {
         sorted.sort_by_key(|node| (node.state, Reverse(node.depth)));
     }
-    let head =
-        ["node", "state", "up", "topics", "channels", "depth", "in flight", "deferred", "clients"];
+    let head = [
+        "node",
+        "state",
+        "up for",
+        "topics",
+        "channels",
+        "waiting",
+        "in flight",
+        "deferred",
+        "connections",
+    ];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for node in sorted.iter().take(NODES_MAX) {
         // A node may send its short report and not its statistics, if large packets are lost.
@@ -125,21 +136,26 @@ fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
         if has_versions {
             row.push(node.version.clone());
         }
-        row.push(node.reason.clone());
+        // What a node says about itself stands among the problems and the notices.
+        let is_told = has_reported || node.state == NodeState::Starting;
+        row.push(if is_told { String::new() } else { node.reason.clone() });
         rows.push(row);
     }
     if has_versions {
         rows[0].push("version".to_owned());
     }
-    table(&rows, |column| (2..9).contains(&column)) + &more(nodes.len(), NODES_MAX, " nodes")
+    table(&rows, |column| (2..9).contains(&column)) + &more(nodes.len(), NODES_MAX, "node")
 }
 
 fn channels(channels: &[ChannelStatus]) -> String {
-    let head = ["deepest channels", "depth", "in flight", "deferred", "clients", "nodes"];
+    let head = ["channel", "waiting", "in flight", "deferred", "connections", "nodes"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for channel in channels {
         let name = match &channel.channel {
             Some(name) => format!("{}/{name}", channel.topic),
+            None if channel.topic.ends_with(DEAD_SUFFIX) => {
+                format!("{} (dead letters)", channel.topic)
+            }
             None => format!("{} (in no channel)", channel.topic),
         };
         let mut row = vec![name];
@@ -157,13 +173,13 @@ fn channels(channels: &[ChannelStatus]) -> String {
 fn homes(homes: &[TopicHome]) -> String {
     let mut rows = vec![vec!["topic".to_owned(), "home".to_owned()]];
     rows.extend(homes.iter().take(HOMES_MAX).map(|it| vec![plain(&it.topic), plain(&it.home)]));
-    table(&rows, |_| false) + &more(homes.len(), HOMES_MAX, "; -json has all")
+    table(&rows, |_| false) + &more(homes.len(), HOMES_MAX, "topic")
 }
 
 fn more(count: usize, max: usize, what: &str) -> String {
     match count.checked_sub(max) {
         None | Some(0) => String::new(),
-        Some(rest) => format!("... and {rest} more{what}\n"),
+        Some(rest) => format!("-json lists {}.\n", counted(rest, &format!("more {what}"))),
     }
 }
 
@@ -203,8 +219,9 @@ mod tests {
                 topic: String::new(),
                 channel: String::new(),
                 messages: 0,
+                message_id: String::new(),
             }],
-            nodes: vec![node("a:1", NodeState::Ok, ""), node("b:1", NodeState::Down, "refused")],
+            nodes: vec![node("a:1", NodeState::Ok, ""), node("b:1", NodeState::Down, "why")],
             channels: vec![ChannelStatus {
                 topic: "t".to_owned(),
                 channel: Some("c".to_owned()),
@@ -224,20 +241,22 @@ mod tests {
             "b:1 is down",
             "  Start it.",
             "",
-            "2 nodes, 1 unhealthy; version 1.3.0; asked a:1",
+            "The cluster has 2 nodes, and 1 node is unhealthy.",
             "",
-            "node  state      up  topics  channels  depth  in flight  deferred  clients",
-            "a:1   ok     1h 23m       2         3  1,234          0         0        1",
-            "b:1   down        -       -         -      -          -         -        -  refused",
+            "node  state  up for  topics  channels  waiting  in flight  deferred  connections",
+            "a:1   ok     1h 23m       2         3    1,234          0         0            1",
+            "b:1   down        -       -         -        -          -         -            -  why",
             "",
-            "deepest channels  depth  in flight  deferred  clients  nodes",
-            "t/c               1,234          0         0        0      1  paused",
+            "channel  waiting  in flight  deferred  connections  nodes",
+            "t/c        1,234          0         0            0      1  paused",
             "",
             "topic  home",
             "t      a:1",
             "",
-            "nodes disagree:",
-            "  a:1 does not see b:1",
+            "The nodes disagree:",
+            "  a:1 does not see b:1.",
+            "",
+            "The first node asked was a:1. The version is 1.3.0.",
             "",
         ];
         assert_eq!(text(&cluster, 6_000), lines.join("\n"));
@@ -249,6 +268,6 @@ mod tests {
         many.push(node("sick", NodeState::Unwell, "NOK"));
         let text = nodes(&many, false, 0);
         assert!(text.lines().nth(1).is_some_and(|line| line.starts_with("sick")), "{text}");
-        assert!(text.ends_with("... and 80 more nodes\n"), "{text}");
+        assert!(text.ends_with("-json lists 80 more nodes.\n"), "{text}");
     }
 }

@@ -86,7 +86,7 @@ fn every_button_of_the_pages_does_what_it_says_on_all_nodes() {
     assert!(bench.page("/topics/t/c").contains("data-n=\"3\""));
     let emptied = "/topics/t/c?done=empty&dropped=3";
     bench.send("/topics/t/c", "action=empty", emptied);
-    assert!(bench.page(emptied).contains("Messages: 3 dropped."));
+    assert!(bench.page(emptied).contains("That dropped 3 messages."));
     assert!(!bench.page("/topics/t/c").contains("data-key=\"Waiting\" data-n=\"3\""));
     bench.send("/topics/t", "action=create&channel=new", "/topics/t?done=create");
     assert!(bench.page("/topics/t").contains("href=\"/topics/t/new\""));

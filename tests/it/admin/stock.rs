@@ -222,10 +222,13 @@ fn a_topic_and_its_channels_list_the_publishers() {
     publisher.expect_ok();
     publisher.publish("t", b"x");
     node.client().publish("another", b"x");
+    node.post("/mpub?topic=t", b"a\nb\nc");
     for path in ["/admin/topics/t", "/admin/topics/t/c"] {
-        eventually("the page names it", || {
+        eventually("the page names both", || {
             let page = node.get(path).text();
-            page.contains("<h2>1 publisher</h2>") && page.contains("&lt;checkout&gt;")
+            page.contains("<h2>2 publishers</h2>")
+                && page.contains("&lt;checkout&gt;")
+                && page.contains(r#"<td class="n">3</td><td class="n">HTTP</td>"#)
         });
     }
 }

@@ -320,9 +320,9 @@ fn split_and_heal() {
     let mut status = command_of(env!("CARGO_BIN_EXE_grapevine"));
     status.args(["status", "-nsqd-http-address", &nodes[0].http()]);
     let status = run_to_exit(status).stdout;
-    assert!(status.starts_with("network partition since "), "{status}");
+    assert!(status.starts_with("A network partition has split "), "{status}");
     let page = get(&nodes[0].http(), "/admin").expect("a page").text();
-    assert!(page.contains("network partition since "), "{page}");
+    assert!(page.contains("A network partition has split "), "{page}");
 
     for node in right.iter() {
         ip(&format!("link set c{} master whole", node.number));

@@ -26,11 +26,16 @@ fn pause_and_resume_reach_all_nodes() {
     };
     let node = &cluster.nodes[0];
     let other = cluster.nodes[1].http();
-    assert_says(node, "pause -dry-run t c", 0, &format!("{other}: would be paused: 2 unfinished"));
+    assert_says(
+        node,
+        "pause -dry-run t c",
+        0,
+        &format!("{other}: would be paused, with 2 unfinished"),
+    );
     assert_eq!(paused(), [false, false]);
     assert_says(node, "pause t c --json", 0, &format!("\"{other}\""));
     assert_eq!(paused(), [true, true]);
-    assert_says(node, "resume t c", 0, "resumed: 2 unfinished");
+    assert_says(node, "resume t c", 0, "resumed, with 2 unfinished");
     assert_eq!(paused(), [false, false]);
     assert_says(node, "pause t d", 1, "no node has this channel");
 }
@@ -42,7 +47,7 @@ fn a_drained_node_stays_in_sight_and_pub_goes_to_another() {
     let name = cluster.nodes[0].http();
     let other = cluster.nodes[1].http();
     assert_says(node, "drain nowhere:1", 1, "there is no member");
-    assert_says(node, &format!("drain {name}"), 0, "draining: 1 unfinished");
+    assert_says(node, &format!("drain {name}"), 0, "draining, with 1 unfinished");
     assert_says(node, "members", 0, "draining");
     assert!(node.get("/admin/topics/t/c").text().contains(&name));
     assert!(
@@ -52,8 +57,8 @@ fn a_drained_node_stays_in_sight_and_pub_goes_to_another() {
     );
     assert_says(node, "pub t hello", 0, &format!("{other}: published: 5 bytes"));
     assert_says(node, &format!("drain {other}"), 1, "all publishers will be refused; -yes");
-    assert_says(node, &format!("drain -wait {name}"), 0, ": empty");
-    assert_says(node, &format!("drain -undo {name}"), 0, "taking messages");
+    assert_says(node, &format!("drain -wait {name}"), 0, " is empty");
+    assert_says(node, &format!("drain -undo {name}"), 0, "accepting messages");
     assert_says(node, "pub t hello", 0, &format!("{name}: published"));
 }
 
@@ -207,7 +212,7 @@ fn some_dead_letters_are_returned_or_dropped_and_the_others_stay() {
         bury(node, 3);
     }
     let node = &cluster.nodes[0];
-    assert_says(node, "dead return -contains back t c", 0, "returned: 1 dead letter");
+    assert_says(node, "dead retry -contains back t c", 0, "returned: 1 dead letter");
     assert_says(node, "dead drop -contains gone t c", 1, "drops 2 dead letters permanently");
     assert_says(node, "dead drop -id= t c", 2, "16 hexadecimal digits");
     assert_says(node, "dead drop -yes -contains= t c", 2, "is empty");

@@ -13,6 +13,21 @@ fn run(words: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
+fn a_variable_names_the_nodes_unless_the_flag_does() {
+    let node = Nsqd::start(&[]);
+    let topics = |variable: &str, flags: &[&str]| {
+        let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
+        command.arg("topics").args(flags).env("GRAPEVINE_NSQD_HTTP_ADDRESS", variable);
+        run_to_exit(command)
+    };
+    let address = node.http();
+    assert_eq!(topics(&format!("{address}, {address}"), &[]).stdout, "There are no topics.\n");
+    assert_eq!(topics("wrong", &[&format!("-nsqd-http-address={address}")]).code, Some(0));
+    let refusal = topics("wrong", &[]).stderr;
+    assert!(refusal.starts_with("GRAPEVINE_NSQD_HTTP_ADDRESS=wrong is not host:port"), "{refusal}");
+}
+
+#[test]
 fn a_created_channel_gets_what_is_published_next_at_any_node() {
     let cluster = Cluster::of(2);
     let first = &cluster.nodes[0];
@@ -26,7 +41,7 @@ fn a_created_channel_gets_what_is_published_next_at_any_node() {
     let listed: serde_json::Value = serde_json::from_str(&tool(first, "topics -json").1).unwrap();
     assert_eq!(listed[2]["channel"], "email", "{listed}");
     assert_eq!([&listed[2]["depth"], &listed[2]["nodes"]], [1, 2], "{listed}");
-    assert_says(first, "topics", 0, "orders/billing      1 ");
+    assert_says(first, "topics", 0, "orders/billing        1 ");
     assert_eq!(tool(first, "sub orders/billing -n=1"), (Some(0), "one\n".to_owned()));
     assert_says(first, "sub orders email -n=1 -json", 0, r#""encoding":"utf-8","body":"one"}"#);
     second.wait_for_stat("orders", "billing", "in_flight_count", 0);

@@ -21,12 +21,12 @@ fn commands_count_before_they_drop() {
     let shown = cluster.nodes[1].get("/channel/peek?topic=t&channel=c").json();
     let id = shown["messages"][1]["id"].as_str().expect("an id");
     assert_says(node, "seek t c 1a2b3c4d5e6f0001", 1, "MESSAGE_NOT_FOUND");
-    assert_says(node, &format!("seek t c {id}"), 0, "0 again, 0 dropped, 3 waiting");
-    assert_says(node, "seek -dry-run t c newest", 0, "would be moved: 3 dropped");
+    assert_says(node, &format!("seek t c {id}"), 0, "no messages dropped, 3 messages waiting");
+    assert_says(node, "seek -dry-run t c newest", 0, "would be moved: 3 messages dropped");
     assert_says(node, "empty t c", 1, "drops 6 unfinished messages");
-    assert_says(node, &format!("seek -drop t c {id}"), 0, "0 again, 1 dropped, 2 waiting");
+    assert_says(node, &format!("seek -drop t c {id}"), 0, "1 message dropped, 2 messages waiting");
     assert_says(node, "delete t", 1, "drops 2 unfinished messages");
-    assert_says(node, "delete -yes t", 0, "deleted: 2 dropped");
+    assert_says(node, "delete -yes t", 0, "deleted: 2 messages dropped");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn status_names_seeds_and_replicas_that_are_missing() {
     node.launch();
     node.post_ok("/pub?topic=t", b"x");
     wait_for_metric(&node, "grapevine_gossip_troubles 2");
-    for text in ["refuses this node", "does not answer", "1 message with fewer replicas"] {
+    for text in ["refuses this node", "does not answer", "1 message has fewer replicas"] {
         assert_says(&node, "status", 1, text);
     }
     assert_eq!(node.get("/health/ready").status, 503);

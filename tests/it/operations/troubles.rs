@@ -51,7 +51,7 @@ fn a_node_without_a_consumer_is_named() {
     let _consumer = first.consumer("t", "c", 1);
     second.create_channel("t", "c");
     second.post_ok("/mpub?topic=t", b"1\n2\n3");
-    named(first, "no_consumer", &[&format!("t/c: 3 wait at {}, where no consumer", second.http())]);
+    named(first, "no_consumer", &[&format!("t/c: 3 messages are waiting on {}, ", second.http())]);
     let metric = r#"grapevine_troubles{kind="no_consumer",topic="t",channel="c"} 1"#;
     assert!(second.get("/metrics").text().contains(metric));
 }
@@ -60,7 +60,7 @@ fn a_node_without_a_consumer_is_named() {
 fn a_slow_consumer_is_named() {
     let node = with_channel();
     let mut consumer = node.consumer("t", "c", 1);
-    named_while(&node, "slow", &["t/c: backlog grows by ", "consumers finish "], || {
+    named_while(&node, "slow", &["and their number grows by ", "Consumers finish "], || {
         node.post_ok("/mpub?topic=t", &b"x\n".repeat(20));
         consumer.take();
     });
@@ -79,12 +79,13 @@ fn a_dead_node_is_named_with_its_backlog_and_can_be_forgotten() {
     cluster.nodes[1].kill();
     let node = &cluster.nodes[0];
     let (_, at_once) = tool(node, "status");
-    assert!(at_once.starts_with(&dead) && at_once.contains("3 messages wait there"), "{at_once}");
-    named(node, "down", &[&format!("{dead} is down since "), "; 3 messages wait there"]);
+    let stranded = "3 messages are stored only there";
+    assert!(at_once.starts_with(&dead) && at_once.contains(stranded), "{at_once}");
+    named(node, "down", &[&format!("{dead} has been down since "), stranded]);
     let (code, refusal) = tool(node, &format!("members forget {dead}"));
-    assert!(code == Some(1) && refusal.contains("it alone has 3 messages"), "{refusal}");
+    assert!(code == Some(1) && refusal.contains("3 messages are stored only on"), "{refusal}");
     assert_eq!(tool(node, &format!("members forget -yes {dead}")).0, Some(0));
-    assert!(tool(node, "status").1.starts_with("1 node, all well"));
+    assert!(tool(node, "status").1.starts_with("The cluster has 1 node, all well"));
 }
 
 /// The trouble of this kind, which may be a notice; `Null` without one.
@@ -110,9 +111,9 @@ fn the_messages_of_a_stopped_node_are_named_until_it_is_back_or_forgotten() {
         }
     }
     first.restart();
-    assert_says(first, "status", 0, "with 6 messages that no other node has");
+    assert_says(first, "status", 0, "It has 6 messages that no other node has");
     let forget = format!("members forget {} -yes", second.http());
-    assert_says(first, &forget, 0, "it alone has 6 messages");
+    assert_says(first, &forget, 0, "6 messages are stored only on");
     assert!(trouble(first, "restart").is_null() && trouble(first, "stopped").is_null());
 }
 
@@ -183,7 +184,7 @@ fn a_node_that_keeps_crashing_is_named() {
 fn messages_that_expire_are_named() {
     let node = with_channel();
     set_policy(&node, "message_ttl = '1s'");
-    named_while(&node, "expiring", &["t/c: ", "per second expire"], || {
+    named_while(&node, "expiring", &["t/c: Messages expire"], || {
         node.post_ok("/pub?topic=t", b"x");
     });
     assert_says(&node, "status", 1, "\n  Add consumers, or raise message_ttl");
@@ -196,7 +197,7 @@ fn a_node_with_fewer_replicas_than_the_others_is_named() {
     let forgotten = Nsqd::start(&[&format!("-gossip-seed-address={}", first.gossip())]);
     first.create_channel("t", "c");
     forgotten.create_channel("t", "c");
-    named(first, "replicas_differ", &[&format!("{}: replicas is 1", forgotten.http())]);
+    named(first, "replicas_differ", &[&format!("{}: The replication factor", forgotten.http())]);
 }
 
 #[test]
@@ -210,7 +211,7 @@ fn a_restart_of_a_node_with_replicas_is_no_trouble() {
     eventually("the missing replica is a notice", || {
         let health = first.get("/health/cluster");
         assert_eq!(health.status, 200, "{}", health.text());
-        health.text().contains("1 message with fewer replicas")
+        health.text().contains("1 message has fewer replicas")
     });
 }
 
@@ -232,7 +233,7 @@ fn a_full_disk_is_named() {
     let node = disk.node();
     node.create_channel("t", "c");
     disk.begin();
-    named_while(&node, "storage", &["the disk is full"], || drop(node.post("/pub?topic=t", b"x")));
+    named_while(&node, "storage", &["The disk is full"], || drop(node.post("/pub?topic=t", b"x")));
 }
 
 /// Launches a node whose data path is a file system of 4 MiB.
@@ -254,7 +255,7 @@ fn a_disk_that_another_program_fills_is_named_at_an_idle_node() {
 
         let filler = node.data_path().join("filler");
         assert!(std::fs::write(&filler, vec![0; 4 << 20]).is_err());
-        named(&node, "storage", &["the disk is full"]);
+        named(&node, "storage", &["The disk is full"]);
         std::fs::remove_file(filler).expect("the filler");
         eventually("it is well again", || tool(&node, "status").0 == Some(0));
         node.post_ok("/pub?topic=t", b"x");
@@ -294,7 +295,7 @@ fn a_message_that_fails_is_named() {
         id
     };
     let id = Vec::from_iter((0..5).map(|_| requeue())).remove(0);
-    named(&node, "failing", &[&format!("t/c: message {id} keeps failing"), "with 6 attempts"]);
+    named(&node, "failing", &[&format!("t/c: Message {id} keeps failing"), "with 6 attempts"]);
 }
 
 #[test]
@@ -302,7 +303,7 @@ fn a_limit_that_is_reached_is_named() {
     let node = with_channel();
     set_policy(&node, "max_messages = 2");
     node.post_ok("/mpub?topic=t", b"1\n2");
-    named(&node, "full", &["t/c: full at ", "publishes are refused"]);
+    named(&node, "full", &["t/c: Publishes are refused", "at its limit"]);
 }
 
 #[test]
@@ -310,7 +311,7 @@ fn missing_replicas_are_named() {
     let node = Nsqd::start(&["-replicas=2", "-min-replicas=1"]);
     let _consumer = node.consumer("t", "c", 1);
     node.post_ok("/pub?topic=t", b"x");
-    named(&node, "copies", &["1 message with fewer replicas"]);
+    named(&node, "copies", &["1 message has fewer replicas"]);
 }
 
 #[test]
@@ -336,14 +337,14 @@ fn a_wrong_key_is_named_at_both_ends() {
     let first = Nsqd::start(&[&key("1")]);
     let second = Nsqd::start(&[&key("2"), &format!("-gossip-seed-address={}", first.gossip())]);
     named(&second, "seeds", &["-gossip-key-file"]);
-    named(&first, "wrong_key", &["-gossip-key-file", "127.0.0.1"]);
+    named(&first, "wrong_key", &["another gossip key", "127.0.0.1"]);
 }
 
 #[test]
 fn a_seed_with_a_port_for_clients_is_named_as_such() {
     let first = Nsqd::start(&[]);
     let second = Nsqd::start(&[&format!("-gossip-seed-address={}", first.http())]);
-    named(&second, "seeds", &[&format!("seed {} is an HTTP port", first.http())]);
+    named(&second, "seeds", &[&format!("Seed {} is an HTTP port", first.http())]);
 }
 
 #[test]
@@ -359,7 +360,7 @@ fn a_wrong_clock_is_named() {
     let clock = Trouble::new("CLOCK_AHEAD=90");
     let second = clock.node_with(&[&format!("-gossip-seed-address={}", first.gossip())]);
     clock.begin();
-    named(&first, "clock", &[&format!("the clock of {} is 1 min 30 s ahead", second.http())]);
+    named(&first, "clock", &[&format!("The clock of {} is 1 min 30 s ahead", second.http())]);
 }
 
 #[test]
@@ -370,7 +371,7 @@ fn a_cluster_is_not_well_while_all_its_nodes_drain() {
     cluster.nodes[1].post_ok("/drain", b"");
     eventually("it is a trouble", || {
         let (code, said) = tool(&cluster.nodes[0], "status");
-        code == Some(1) && said.contains("all nodes drain, so publishes are refused")
+        code == Some(1) && said.contains("All nodes are draining, so publishes are refused")
     });
 }
 
@@ -386,8 +387,8 @@ fn a_channel_whose_messages_all_become_dead_letters_is_a_trouble_until_one_is_fi
         let (id, ..) = consumer.message();
         consumer.command(&format!("REQ {id} 0"), None);
     }
-    eventually("it is a trouble", || tool(&node, "status").1.contains("the last 5 messages"));
-    assert_says(&node, "status", 1, "grapevine dead return t/c");
+    eventually("it is a trouble", || tool(&node, "status").1.contains("The last 5 messages"));
+    assert_says(&node, "status", 1, "grapevine dead retry t/c");
     node.post_ok("/pub?topic=t", b"good");
     consumer.take();
     eventually("all is well", || tool(&node, "status").0 == Some(0));

@@ -80,7 +80,7 @@ fn a_blocked_key_is_named_with_what_unblocks_it() {
     let (id, ..) = consumer.message();
     assert_eq!(consumer.take(), "no JSON");
     consumer.command(&format!("REQ {id} 0"), None);
-    let words = format!("t/c: message {id} (2 attempts) blocks 1 more with key \"7\"");
+    let words = format!("t/c: Message {id} is blocking 1 later message with key \"7\"");
     eventually_ok("the key is named", || {
         let status = tool(&node, "status").1;
         let log = node.log();

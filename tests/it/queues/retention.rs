@@ -112,7 +112,7 @@ fn retained_messages_survive_their_node() {
     wait_for_replica(heir, 0);
     first.kill();
     wait_for_replay(heir);
-    assert_says(heir, "seek t/c oldest", 0, "3 again");
+    assert_says(heir, "seek t/c oldest", 0, "3 messages redelivered");
     assert_delivers(heir, &ALL);
 }
 

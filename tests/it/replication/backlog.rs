@@ -21,7 +21,7 @@ fn a_backlog_counts_as_missing_its_replicas_until_it_has_them() {
     let bodies = publish(&first);
     set_policy(&first, "replicas = 2");
     assert_eq!(first.get("/replicas").json()["copies_missing"], 100);
-    assert_says(&first, "status", 1, "100 messages with fewer replicas than configured");
+    assert_says(&first, "status", 1, "100 messages have fewer replicas than configured");
 
     let seed = format!("-gossip-seed-address={}", first.gossip());
     let second = Nsqd::start(&["-takeover-after=1s", &seed]);

@@ -128,7 +128,8 @@ fn damage_that_only_an_absent_node_can_repair_is_a_trouble_until_that_node_retur
     let mut cluster = pair();
     cluster.nodes[1].kill();
     damage(&cluster.nodes[0], "message 07");
-    let is_reported = |node: &Nsqd| node.get("/health/report").text().contains("1 damaged message");
+    let is_reported =
+        |node: &Nsqd| node.get("/health/report").text().contains("1 message is damaged");
     eventually("it is reported", || is_reported(&cluster.nodes[0]));
     cluster.nodes[1].launch();
     eventually("it is repaired", || !is_reported(&cluster.nodes[0]));
@@ -151,10 +152,10 @@ fn a_return_of_dead_letters_keeps_a_damaged_one_for_the_absent_node_that_has_it(
     replica.kill();
     damage(writer, "message 07");
     let says = |text| writer.get("/health/report").text().contains(text);
-    eventually("it is skipped", || says("wait for an absent node"));
+    eventually("it is skipped", || says("The repair is waiting for a node"));
     assert_eq!(writer.post("/dead/return?topic=t&channel=c", b"").status, 200);
     replica.launch();
-    eventually("it is repaired", || !says("damaged message"));
+    eventually("it is repaired", || !says("damaged on its disk"));
     assert_eq!(writer.post("/dead/return?topic=t&channel=c", b"").status, 200);
     take_all_of_channel("t", "c", &[writer, replica], bodies());
 }

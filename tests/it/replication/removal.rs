@@ -125,7 +125,7 @@ fn the_wait_does_not_end_at_a_node_that_has_not_found_its_cluster() {
     }
     let alone = Nsqd::start(&["-replicas=2", "-min-replicas=2"]);
     eventually("it knows that it is alone", || tool(&alone, "status").1.contains("alone"));
-    assert_says(&alone, "status -wait -timeout=1ms", 1, "a node is alone");
+    assert_says(&alone, "status -wait -timeout=1ms", 1, "A node is alone");
 }
 
 #[test]

@@ -14,14 +14,16 @@ fn a_single_node_is_well_and_its_backlog_gets_replicas_when_another_joins() {
     assert_says(&first, "status", 0, "survive a crash, but not the loss of a machine");
     first.create_channel("t", "c");
     first.post_ok("/pub?topic=t", b"early");
-    eventually("it is counted", || tool(&first, "status").1.contains("1 message is on one disk"));
+    eventually("it is counted", || {
+        tool(&first, "status").1.contains("1 unfinished message is stored on only")
+    });
 
     let mut second = Nsqd::prepare(&[MACHINE]);
     second.set_seeds(vec![first.gossip()]);
     second.launch();
-    let survives = "survive the loss of one machine; no messages are on one disk";
+    let survives = "survive the loss of one machine. Every unfinished message is stored on";
     eventually("it has a replica", || tool(&second, "status").1.contains(survives));
-    assert_says(&second, "status -wait", 0, "the cluster has two nodes");
+    assert_says(&second, "status -wait", 0, "has only two nodes");
 }
 
 #[test]
@@ -35,7 +37,7 @@ fn nobody_acknowledges_alone_after_a_crash_or_before_it_has_reached_its_seed() {
     for node in [&cluster.nodes[0], &new] {
         assert!(is_refused(node));
     }
-    let refused = "New messages are refused until more nodes can store them; 1 message is on";
+    let refused = "New messages are refused until more nodes can store them. 1 unfinished message";
     eventually("it is said", || tool(&cluster.nodes[0], "status").1.contains(refused));
 }
 
@@ -50,7 +52,7 @@ fn the_cluster_shrinks_when_a_drained_node_has_stopped_and_not_before() {
 
     cluster.nodes[1].terminate();
     eventually("the other node knows of the stop", || !is_refused(&cluster.nodes[0]));
-    let counted = "2 messages are on one disk";
+    let counted = "2 unfinished messages are stored on only";
     eventually("both are counted", || tool(&cluster.nodes[0], "status").1.contains(counted));
 }
 
@@ -67,7 +69,7 @@ fn a_backlog_without_replicas_is_on_one_disk_also_after_it_has_moved() {
     let cluster = Cluster::with(2, &[]);
     cluster.nodes[1].post_ok("/pub?topic=t", b"moves");
     assert_says(&cluster.nodes[0], &format!("drain -wait {}", cluster.nodes[1].http()), 0, "");
-    let counted = "1 message is on one disk";
+    let counted = "1 unfinished message is stored on only";
     eventually("it is counted", || tool(&cluster.nodes[0], "status").1.contains(counted));
 }
 
@@ -88,5 +90,5 @@ fn nodes_with_different_values_are_a_trouble() {
     let mut second = Nsqd::prepare(&["-safety=power"]);
     second.set_seeds(vec![first.gossip()]);
     second.launch();
-    eventually("it is named", || tool(&first, "status").1.contains("safety is machine at"));
+    eventually("it is named", || tool(&first, "status").1.contains("safety is machine on"));
 }

@@ -24,6 +24,7 @@ const ROWS: &[&[&str]] = &[
     &["background"],
     &["backup"],
     &["history"],
+    &["http_publishers"],
     &["import"],
     // Topics and the registry.
     &["registry", "replicas", "topic"],

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::axis::{Axis, Unit};
 use super::marks::symbol;
-use crate::history::{Sample, Span, Timeline};
+use crate::history::{EventKind, Sample, Span, Timeline};
 use crate::words::Clock;
 
 /// The height of the lines' own coordinates, in which the width is the number of steps.
@@ -19,7 +19,10 @@ const HEIGHT: f64 = 500.0;
 const LABELLED_PART_MIN: f64 = 0.25;
 
 /// As many labels of the time axis as fit a phone.
-const TIME_LABELS: i64 = 6;
+const TIME_LABELS_MAX: i64 = 6;
+
+/// The round times between two labels of the time axis, in minutes.
+const LABEL_INTERVALS: [i64; 9] = [1, 2, 5, 10, 15, 30, 60, 120, 240];
 
 /// What stands for a value that no node has.
 const NO_DATA: &str = "no data";
@@ -94,11 +97,15 @@ impl<'a> Canvas<'a> {
         self.timeline.samples().len() - 1
     }
 
-    /// The place of a time, in percent of the width.
-    fn x(&self, time: i64) -> String {
+    /// The place of a time, from 0 at the left to 1 at the right.
+    fn place(&self, time: i64) -> f64 {
         let start = self.timeline.start();
         let part = time.saturating_sub(start) as f64 / (self.timeline.end() - start) as f64;
-        percent(part.clamp(0.0, 1.0))
+        part.clamp(0.0, 1.0)
+    }
+
+    fn x(&self, time: i64) -> String {
+        percent(self.place(time))
     }
 
     fn values(&self, chart: &Chart, line: &Line) -> Vec<Option<f64>> {
@@ -147,10 +154,7 @@ impl<'a> Canvas<'a> {
                     (self.marks())
                     svg viewBox=(view) preserveAspectRatio="none" {
                         @for (line, values) in chart.lines.iter().zip(&values) {
-                            path class={ "line " (line.colour) }
-                                d=(self.path(values, axis, Coverage::All)) {}
-                            path class={ "line partial " (line.colour) }
-                                d=(self.path(values, axis, Coverage::Some)) {}
+                            path class={ "line " (line.colour) } d=(self.path(values, axis)) {}
                         }
                     }
                     line class="cursor" y2="100%" visibility="hidden" {}
@@ -160,11 +164,11 @@ impl<'a> Canvas<'a> {
         } }
     }
 
-    /// The parts of a line that have this coverage. A sample without neighbours is a dot.
-    fn path(&self, values: &[Option<f64>], axis: Axis, coverage: Coverage) -> String {
+    /// A line. A sample without neighbours is a dot.
+    fn path(&self, values: &[Option<f64>], axis: Axis) -> String {
         let y = |index: usize| (axis.depth(values[index].unwrap_or(0.0)) * HEIGHT).round();
         let mut path = String::new();
-        for run in self.runs.iter().filter(|run| run.coverage == coverage) {
+        for run in self.runs.iter().filter(|run| run.coverage != Coverage::None) {
             // Writing to a string does not fail.
             let _ = write!(path, "M{} {}h0", run.first, y(run.first));
             for index in run.first + 1..=run.last {
@@ -178,7 +182,8 @@ impl<'a> Canvas<'a> {
         path
     }
 
-    /// The background of the times for which some or all nodes are missing.
+    /// Shows the outages, and the times for which some or all nodes are missing. A node that fails
+    /// is missing from the whole chart, so only a thin bar shows that.
     fn shading(&self) -> Markup {
         let part = |index: f64| (index / self.last_index() as f64).clamp(0.0, 1.0);
         html! { g {
@@ -186,17 +191,27 @@ impl<'a> Canvas<'a> {
                 @let left = part(run.first as f64 - 0.5);
                 @let width = part(run.last as f64 + 0.5) - left;
                 @let is_empty = run.coverage == Coverage::None;
-                rect class=(if is_empty { "unknown" } else { "partial" }) x=(percent(left))
-                    width=(percent(width)) height="100%" {}
+                @if is_empty {
+                    rect class="unknown" x=(percent(left)) width=(percent(width)) height="100%" {}
+                } @else {
+                    rect class="partial" x=(percent(left)) width=(percent(width)) y="100%"
+                        height="3" {}
+                }
                 @if is_empty && width >= LABELLED_PART_MIN {
                     text class="note" x=(percent(left + width / 2.0)) y="42%" { "No data" }
                 }
+            }
+            @for outage in self.timeline.outages() {
+                @let width = (self.place(outage.end) - self.place(outage.start)).max(0.0);
+                rect class="outage" x=(self.x(outage.start)) width=(percent(width)) height="100%" {}
             }
         } }
     }
 
     fn time_axis(&self) -> Markup {
-        let interval = self.timeline.seconds() / TIME_LABELS;
+        let fits = |interval: &i64| interval * TIME_LABELS_MAX >= self.timeline.seconds();
+        let intervals = LABEL_INTERVALS.map(|minutes| 60 * minutes);
+        let interval = intervals.into_iter().find(fits).unwrap_or(self.timeline.seconds());
         let is_round = |time: &i64| self.clock.second_of_day(*time) % interval == 0;
         html! { g {
             @for time in self.timeline.times().filter(is_round) {
@@ -209,7 +224,8 @@ impl<'a> Canvas<'a> {
     fn marks(&self) -> Markup {
         html! { g {
             @for event in self.timeline.events() {
-                svg class="mark" x=(self.x(event.at)) {
+                @let is_failure = event.kind == EventKind::Down;
+                svg.mark.failure[is_failure] x=(self.x(event.at)) {
                     line y2="100%" {}
                     g transform="translate(0 -7)" { (symbol(event.kind)) }
                 }

@@ -69,8 +69,8 @@ pub(super) async fn pass_on(
         let query = parts.uri.query();
         let body = &mut Body::from(bytes.clone());
         let stored = match parts.uri.path() {
-            "/pub" => publish::store_one(node, query, body).await,
-            _ => publish::store_many(node, query, body).await,
+            "/pub" => publish::store_one(node, &parts, body).await,
+            _ => publish::store_many(node, &parts, body).await,
         };
         match stored {
             Ok(published) => return published.into_response(),

@@ -62,7 +62,7 @@ fn the_operator_is_told_of_a_node_out_of_reach_and_of_its_late_messages() {
     assert!(!is_repeat(homed.node(1), "early"));
     assert_delivers(homed.node(1), &["early"]);
     assert!(homed.node(1).log().contains(WARNING));
-    assert_says(homed.node(1), "status", 1, "t: its home has gone on without");
+    assert_says(homed.node(1), "status", 1, "t: The topic is being delivered without");
 
     // It may have been killed before it has saved the address of the other node.
     let seed = homed.node(1).gossip();

@@ -39,7 +39,7 @@ fn a_home_whose_disk_hangs_is_replaced_and_takes_part_again_afterwards() {
 
     assert_eq!(homed.node(0).get("/health/ready").status, 503);
     assert_eq!(homed.node(0).post("/pub?topic=t", b"refused").status, 503);
-    assert_says(homed.node(1), "status", 1, "the disk does not answer");
+    assert_says(homed.node(1), "status", 1, "The disk does not answer");
     assert_eq!(homed.node(0).post("/cluster/empty?topic=t", b"").json()["message"], "DISK_HANGS");
     let seek = homed.node(0).get("/channel/seek?topic=t&channel=c&to=oldest");
     assert_eq!(seek.json()["message"], "DISK_HANGS");

@@ -135,7 +135,7 @@ impl Operator<'_> {
         self.says("resume jobs/work", "resumed");
         self.says("sub -n=1 jobs/work", &body);
         self.says(&publish, "published");
-        self.says("seek -yes jobs/work newest", "1 dropped");
+        self.says("seek -yes jobs/work newest", "1 message dropped");
         self.says(&publish, "published");
         self.says("empty -yes jobs/work", "emptied");
         self.says("delete -yes jobs", "deleted");
@@ -249,7 +249,7 @@ impl Operator<'_> {
         // Its gateway now passes publishes on to the other nodes.
         load.wait_for_publishes(&[node.gateway().tcp(), node.gateway().https()]);
         self.says(&format!("drain -wait {name}"), "empty");
-        self.says(&format!("drain -undo {name}"), "taking messages");
+        self.says(&format!("drain -undo {name}"), "accepting messages");
     }
 
     fn forget_a_lookup(&self) {

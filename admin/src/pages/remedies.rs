@@ -1,0 +1,111 @@
+//! The advice on troubles that the admin can carry out, with a button in place of a command.
+
+use maud::{Markup, html};
+
+use super::form::{Question, button};
+use super::frame::Frame;
+use super::nodes::cost_of_forgetting;
+use crate::health::{Kind, Trouble};
+use crate::words::escaped;
+
+/// What a visitor can do about a trouble.
+pub(super) struct Remedy {
+    pub(super) advice: &'static str,
+    pub(super) buttons: Markup,
+}
+
+/// The remedy for a trouble, if the visitor can apply one here.
+pub(super) fn remedy(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
+    if !frame.may_change {
+        return None;
+    }
+    match trouble.topic.is_empty() {
+        true => for_node(frame, trouble),
+        false => for_queue(frame, trouble),
+    }
+}
+
+fn link(to: &str, label: &str) -> Markup {
+    html! { a class="button" href=(to) { (label) } }
+}
+
+fn for_node(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
+    let name = trouble.nodes.first()?;
+    let to = &frame.link(&["nodes", name]);
+    let (advice, buttons) = match trouble.kind {
+        Kind::Down => {
+            let question = Question {
+                to,
+                fields: &[("action", "forget")],
+                label: "Forget this node",
+                of: name,
+                consequence: &cost_of_forgetting(name, trouble.messages),
+                yes: "Forget it",
+            };
+            ("Start the node. If it will not return, forget it.", question.ask())
+        }
+        Kind::AllDraining => {
+            let label = format!("End the drain of {name}");
+            ("Add a node, or end a drain.", button(to, "undrain", &label))
+        }
+        _ => return None,
+    };
+    Some(Remedy { advice, buttons })
+}
+
+fn for_queue(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
+    let Trouble { topic, channel, message_id, .. } = trouble;
+    let (to, name) = match channel.is_empty() {
+        true => (frame.link(&["topics", topic]), topic.clone()),
+        false => (frame.link(&["topics", topic, channel]), format!("{topic}/{channel}")),
+    };
+    let policies = link(&frame.link(&["policies"]), "Edit the policies");
+    let letters = link(&format!("{to}/dead"), "Open the dead letters");
+    let message = link(&format!("{to}/messages?id={}", escaped(message_id)), "Show the message");
+
+    let (advice, buttons) = match trouble.kind {
+        Kind::Full | Kind::Overflow => ("Add consumers, or raise the limit.", policies),
+        Kind::Expiring => ("Add consumers, or raise message_ttl.", policies),
+        Kind::Throttled => ("To speed it up, raise the limit.", policies),
+        Kind::Paused => ("", button(&to, "unpause", &format!("Resume {name}"))),
+        Kind::DeadLetters => ("See why they failed. Then retry them, or drop them.", letters),
+        Kind::AllFailing => ("Fix the consumers, and then retry the dead letters.", letters),
+        Kind::Failing => (
+            "Inspect the message. To limit retries, set max_attempts in a policy.",
+            html! { (message) (policies) },
+        ),
+        Kind::Blocked => (
+            "Let a consumer finish the message, or make it a dead letter.",
+            html! { (message) (unblock(&to, message_id)) },
+        ),
+        Kind::NoConsumer | Kind::NoChannel => (trouble.kind.advice(), delete(&to, &name)),
+        _ => return None,
+    };
+    Some(Remedy { advice, buttons })
+}
+
+fn unblock(to: &str, id: &str) -> Markup {
+    Question {
+        to,
+        fields: &[("action", "make"), ("id", id)],
+        label: "Unblock the key",
+        of: &format!("of message {id}"),
+        consequence: &format!("Moves message {id} to the dead letters, which unblocks its key."),
+        yes: "Move it",
+    }
+    .ask()
+}
+
+fn delete(to: &str, name: &str) -> Markup {
+    Question {
+        to,
+        fields: &[("action", "delete")],
+        label: "Delete the queue",
+        of: name,
+        consequence: &format!(
+            "Deletes {name} with all its messages on every node. This cannot be undone."
+        ),
+        yes: "Delete it",
+    }
+    .ask()
+}
