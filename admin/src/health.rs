@@ -112,7 +112,7 @@ impl Health {
         let stopped = Vec::from_iter(stops.with_messages(heard).cloned());
         Self {
             is_well,
-            survives: protection::summary(heard, total_backlog(&nodes, &stopped)),
+            survives: protection::summary(heard, &nodes, &stopped),
             troubles,
             nodes,
             homes: homes::list(heard),
@@ -124,15 +124,4 @@ impl Health {
     pub fn node(&self, name: &str) -> Option<&NodeHealth> {
         self.nodes.iter().find(|it| it.row.address == name)
     }
-}
-
-/// The messages of all nodes, also of those that are down or stopped.
-fn total_backlog(nodes: &[NodeHealth], stopped: &[Stop]) -> Backlog {
-    let at_stopped_nodes = stopped.iter().map(|stop| stop.only_here).sum();
-    let mut total = Backlog { unfinished: at_stopped_nodes, only_here: at_stopped_nodes };
-    for backlog in nodes.iter().filter_map(|node| node.backlog) {
-        total.unfinished += backlog.unfinished;
-        total.only_here += backlog.only_here;
-    }
-    total
 }

@@ -112,7 +112,7 @@ pub(super) const OWN: &[Tool] = tools! {
         "list, retry or drop the failed messages (dead letters) of a channel",
         [
             "grapevine dead list orders/billing",
-            "grapevine dead retry -reason=max_attempts orders/billing",
+            "grapevine dead return -reason=max_attempts orders/billing",
             "grapevine dead make -id=17f3a0c2b4d5e000 -reason='order was cancelled' orders/billing",
         ];
     "policy" "grapevine policy get|set FILE|edit|remove [flags]" ChangeFlags, policy::main,

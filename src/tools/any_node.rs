@@ -31,6 +31,9 @@ pub struct AnyNode {
     /// addresses, separated by commas, or else 127.0.0.1:4151 is asked
     #[arg(long = "nsqd-http-address")]
     addresses: Vec<String>,
+    /// The flag or the variable that has named them.
+    #[arg(skip = "-nsqd-http-address")]
+    source: &'static str,
     /// timeout for HTTP connect
     #[arg(long, value_name = "duration", default_value = "2s", value_parser = positive)]
     http_client_connect_timeout: Duration,
@@ -48,14 +51,16 @@ impl AnyNode {
     /// Checks the addresses and reads the files. Call this before [`servers`](Self::servers).
     pub(super) fn check(&mut self) -> Result<(), String> {
         self.client.check()?;
-        let mut source = "-nsqd-http-address";
         if self.addresses.is_empty() {
-            source = ADDRESS_VARIABLE;
-            let list = variable(ADDRESS_VARIABLE)?.unwrap_or_else(|| DEFAULT_ADDRESS.to_owned());
-            self.addresses = list.split(',').map(|address| address.trim().to_owned()).collect();
+            if let Some(list) = variable(ADDRESS_VARIABLE)? {
+                self.addresses = list.split(',').map(|it| it.trim().to_owned()).collect();
+                self.source = ADDRESS_VARIABLE;
+            } else {
+                self.addresses.push(DEFAULT_ADDRESS.to_owned());
+            }
         }
         match self.addresses.iter().find(|address| !is_host_port(address)) {
-            Some(bad) => Err(format!("{source}={bad} is not host:port")),
+            Some(bad) => Err(format!("{}={bad} is not host:port", self.source)),
             None => Ok(()),
         }
     }
@@ -95,7 +100,9 @@ impl AnyNode {
         }
         let is_silent = |it: &Unanswered| it.status.is_none() && Denial::of(&it.reason).is_none();
         if let Some(error) = refused.last_mut().filter(|error| is_silent(error)) {
-            error.reason += "; -nsqd-http-address names the HTTP port of a node, usually 4151";
+            let source = self.source;
+            error.reason +=
+                &format!("; {source} must name the HTTP port of a running node, usually 4151");
         }
         Err(refused)
     }

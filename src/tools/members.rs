@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Parser;
-use grapevine_admin::health::{Absent, Backlog, Health, Selection, SurveyedNode};
+use grapevine_admin::health::{Absent, Health, NodeHealth, Selection, SurveyedNode};
 use grapevine_admin::words::{counted, counted_are, escaped};
 use grapevine_config::did_you_mean;
 use grapevine_process::terminal;
@@ -23,6 +23,8 @@ use super::table::table;
 
 /// What the refusal `DISK_HANGS` means.
 const DISK_HANGS: &str = "its disk hangs; end the drain when the disk answers again";
+
+const UNKNOWN_COST: &str = "It is not known whether it had messages without a replica";
 
 /// Time between two polls of a node that drains.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -120,7 +122,8 @@ fn text(mut members: Vec<Member>) -> String {
 struct Gone {
     id: String,
     name: String,
-    backlog: Option<Backlog>,
+    /// A sentence about the messages that may be lost with it, without a full stop.
+    cost: String,
 }
 
 impl Gone {
@@ -129,19 +132,16 @@ impl Gone {
         let health = Health::of(heard, &survey::clock());
         let error = match find(members, name, true) {
             Ok(down) => {
-                let backlog =
-                    health.nodes.iter().find(|it| it.id == down.node).and_then(|it| it.backlog);
-                return Ok(Self { id: down.node.clone(), name: down.name(), backlog });
+                let node = health.nodes.iter().find(|it| it.id == down.node);
+                let cost = node.map_or(UNKNOWN_COST.to_owned(), NodeHealth::cost_of_forgetting);
+                return Ok(Self { id: down.node.clone(), name: down.name(), cost });
             }
             Err(error) => error,
         };
         if let Some(stop) = health.stopped.iter().find(|it| it.node == name || it.name == name) {
-            let backlog = Backlog { unfinished: stop.only_here, only_here: stop.only_here };
-            return Ok(Self {
-                id: stop.node.clone(),
-                name: stop.name.clone(),
-                backlog: Some(backlog),
-            });
+            let cost =
+                format!("{} stored only on its disk", counted_are(stop.only_here, "message"));
+            return Ok(Self { id: stop.node.clone(), name: stop.name.clone(), cost });
         }
         // A node that has just started may list a dead member without its name.
         let is_running =
@@ -150,7 +150,8 @@ impl Gone {
         let stopped = absent
             .find(|it| (it.node == name || it.name_or_id() == name) && !is_running(it))
             .ok_or(error)?;
-        Ok(Self { id: stopped.node.clone(), name: stopped.name_or_id().to_owned(), backlog: None })
+        let name = stopped.name_or_id().to_owned();
+        Ok(Self { id: stopped.node.clone(), name, cost: UNKNOWN_COST.to_owned() })
     }
 }
 
@@ -162,12 +163,7 @@ async fn forget(
 ) -> Result<(), String> {
     let mut heard = survey::all_nodes(Vec::new(), members);
     survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Page).await;
-    let Gone { id, name, backlog } = Gone::find(&heard, members, name)?;
-    let cost = match backlog.map(|it| it.only_here) {
-        None => "It is not known whether it had messages without a replica".to_owned(),
-        Some(0) => "It had no messages without a replica".to_owned(),
-        Some(messages) => format!("{} stored only on its disk", counted_are(messages, "message")),
-    };
+    let Gone { id, name, cost } = Gone::find(&heard, members, name)?;
 
     let nodes = nodes_up(members);
     change_flags.confirm(

@@ -135,7 +135,7 @@ pub(super) async fn wait_for_cluster(any: &AnyNode, timeout: Duration) -> Result
         match obstacle {
             None => clean_polls += 1,
             Some(obstacle) if began.elapsed() >= timeout => {
-                return Err(format!("-timeout has passed: {obstacle}"));
+                return Err(format!("The wait has reached its -timeout. {obstacle}"));
             }
             Some(obstacle) => {
                 clean_polls = 0;

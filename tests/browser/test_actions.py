@@ -161,7 +161,7 @@ def test_replay_says_what_it_would_drop_and_keeps_a_wrong_input(cluster, topic, 
     preview("newest", "dropped permanently: 15")
     assert all(node.channel(topic, "billing")["depth"] == 5 for node in cluster.nodes)
     browser.press("Drop 15 messages and continue")
-    browser.shows("Dropped: 15.")
+    browser.shows("and drops 15 messages")
     assert all(node.channel(topic, "billing")["depth"] == 0 for node in cluster.nodes)
 
 

@@ -11,7 +11,8 @@ impl Kind {
                 "Repair the network between the groups. The nodes then reconnect by themselves."
             }
             Self::Down | Self::HomeIncomplete => {
-                "Start the node. If it will not return, run `grapevine members forget NODE`."
+                "Start the node, or a new one at the same address. If nothing will take its place, \
+                 run `grapevine members forget NODE`."
             }
             Self::NoAnswer => "Check that the node runs, and that its HTTP port can be reached.",
             Self::Stopped => {
@@ -27,10 +28,7 @@ impl Kind {
             Self::DiskBound | Self::DiskLow => {
                 "Consume messages, or give the node more disk space."
             }
-            Self::TooFewNodes => {
-                "Start the nodes that `grapevine status -wait` names, add nodes, or lower the \
-                 replication factor."
-            }
+            Self::TooFewNodes => "Start the nodes that are down or stopped, or add a node.",
             Self::Alone => "Start more nodes, or lower the replication factor.",
             Self::AllDraining => "Add a node, or end a drain with `grapevine drain -undo NODE`.",
             Self::HomeWaits => {
@@ -61,7 +59,7 @@ impl Kind {
     const fn advice_on_replicas(self) -> &'static str {
         match self {
             Self::Damaged => "Start the nodes that have the other replicas, and check the disk.",
-            Self::Replicas => "Start the nodes that are down, or free disk space on the others.",
+            Self::Replicas => "If a node is down, start it. If a disk is full, free space on it.",
             Self::ReplicasDiffer => {
                 "Give all nodes the same -replicas, or set the replication factor in a policy."
             }
@@ -81,7 +79,7 @@ impl Kind {
                 "Stop the node when `grapevine drain -wait NODE` returns. To keep the node, run \
                  `grapevine drain -undo NODE`."
             }
-            Self::Paused => "To deliver them, run `grapevine resume QUEUE`.",
+            Self::Paused => "To start the delivery, run `grapevine resume QUEUE`.",
             _ => self.advice_on_queue(),
         }
     }
@@ -98,15 +96,14 @@ impl Kind {
             }
             Self::AllFailing => {
                 "Find the cause in the consumers' logs. Once it is fixed, run \
-                 `grapevine dead retry QUEUE`."
+                 `grapevine dead return QUEUE`."
             }
             Self::Failing => {
                 "Inspect the message with `grapevine peek -id ID QUEUE`. To limit retries, set \
                  max_attempts in a policy."
             }
             Self::NoConsumer | Self::NoChannel => {
-                "Start a consumer, and give it a gateway or a node as its lookup address. If \
-                 nobody needs the messages, delete the queue."
+                "Start a consumer. If nobody needs the messages, run `grapevine delete QUEUE`."
             }
             Self::NotAsking => {
                 "Check whether the consumers are backing off after failures, and whether their \
@@ -122,8 +119,8 @@ impl Kind {
             Self::Throttled => "To speed it up, raise the limit with `grapevine policy edit`.",
             Self::Slow => "Add consumers, or raise their max_in_flight.",
             Self::DeadLetters => {
-                "See why they failed with `grapevine dead list QUEUE`. Then use `dead retry` to \
-                 try them again, or `dead drop` to delete them."
+                "`grapevine dead list QUEUE` shows the reasons. Then use `dead return` to retry, \
+                 or `dead drop` to delete."
             }
             _ => "A newer node reports this problem. For advice, use the newest build's commands.",
         }

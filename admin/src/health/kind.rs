@@ -71,7 +71,7 @@ kinds! {
     SafetyDiffers "safety_differs" Warning "safety differs";
     HeldBack "held_back" Warning "undelivered replicas";
     Alone "alone" Warning "alone";
-    HomeIncomplete "home_incomplete" Warning "home is missing a node";
+    HomeIncomplete "home_incomplete" Warning "a node is missing";
     OlderBuild "older_build" Warning "older build";
     OlderPolicies "older_policies" Warning "cannot read the policies";
     Overflow "overflow" Warning "dropping messages";

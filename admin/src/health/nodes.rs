@@ -7,7 +7,9 @@ use serde::Serialize;
 use super::stops::Stops;
 use super::{Backlog, Denial, Disk, Kind, Level, Report, Resources, Trouble};
 use crate::sums::NodeRow;
-use crate::words::{Clock, bracketed, counted_are, counted_have, lasted, listed, sentence};
+use crate::words::{
+    Clock, bracketed, counted, counted_are, counted_have, lasted, listed, sentence,
+};
 
 /// Seconds by which a clock must differ from the others.
 const CLOCK_OFF_MIN: u64 = 2;
@@ -141,6 +143,33 @@ pub struct NodeHealth {
     pub resources: Option<Resources>,
 }
 
+impl NodeHealth {
+    /// The replicated messages of a node that is down, if their replicas may all be on other nodes
+    /// that are not running.
+    pub fn messages_in_doubt(&self) -> u64 {
+        let backlog = self.backlog.filter(|_| self.state == NodeState::Down).unwrap_or_default();
+        backlog.unfinished.saturating_sub(backlog.only_here)
+    }
+
+    /// What an operator should know before this node, which is down, is forgotten.
+    pub fn cost_of_forgetting(&self) -> String {
+        let Some(Backlog { only_here, .. }) = self.backlog else {
+            return "It is not known whether it had messages without a replica".to_owned();
+        };
+        let alone = format!("{} stored only on its disk", counted_are(only_here, "message"));
+        let in_doubt = format!(
+            "The replicas of {} may all be on nodes that are not running, so keep its disk",
+            counted(self.messages_in_doubt(), "message")
+        );
+        match (only_here, self.messages_in_doubt()) {
+            (0, 0) => "It had no messages without a replica".to_owned(),
+            (0, _) => in_doubt,
+            (_, 0) => alone,
+            (_, _) => format!("{alone}. {in_doubt}"),
+        }
+    }
+}
+
 fn name<S: serde::Serializer>(row: &NodeRow, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(&row.address)
 }
@@ -203,7 +232,10 @@ pub(super) fn judge(
     }
     let absent = heard.iter().copied().zip(&nodes);
     let absent = absent.filter(|(_, it)| matches!(it.state, NodeState::Down | NodeState::NoAnswer));
-    troubles.extend(absent.clone().map(|(one, node)| absence(one, node, &reports, clock)));
+    let has_failed_alone = missing_nodes(&heard) == 1;
+    for (one, node) in absent.clone() {
+        troubles.push(absence(one, node, &reports, has_failed_alone, clock));
+    }
     let silent = absent.filter(|(one, _)| one.may_be_cut_off());
     let silent = silent.filter_map(|(one, _)| Some((one, reports.down_for(&one.id)?)));
     let latest = silent.clone().map(|(_, seconds)| seconds).min().unwrap_or(0);
@@ -215,18 +247,28 @@ pub(super) fn judge(
             probable cause.";
         troubles.push(split(&[here.clone(), beyond], &since, why));
     }
-    leave_out_failed_over(&mut nodes);
+    if has_failed_alone {
+        leave_out_failed_over(&mut nodes);
+    }
     (nodes, troubles)
+}
+
+/// The number of nodes that do not answer, or were stopped without a drain. With more than one, all
+/// replicas of a message may be on those.
+fn missing_nodes(heard: &[&SurveyedNode]) -> usize {
+    let silent = heard.iter().filter(|one| one.is_down || one.silence().is_some());
+    let mut ids = BTreeSet::from_iter(silent.map(|one| &one.id));
+    for report in heard.iter().filter_map(|one| one.report()) {
+        ids.extend(report.down.iter().map(|down| &down.node));
+        ids.extend(report.absent.iter().map(|absent| &absent.node));
+    }
+    ids.len()
 }
 
 /// Other nodes deliver the replicated messages of a node that is down, and count them as theirs.
 fn leave_out_failed_over(nodes: &mut [NodeHealth]) {
-    let is_silent = |it: &&mut NodeHealth| it.uptime.is_none() && it.state != NodeState::Lookup;
-    // With several silent nodes, the replicas of a message may all be on those.
-    if let [node] = &mut Vec::from_iter(nodes.iter_mut().filter(is_silent))[..]
-        && node.state == NodeState::Down
-        && let Some(backlog) = &mut node.backlog
-    {
+    let down = nodes.iter_mut().filter(|node| node.state == NodeState::Down);
+    for backlog in down.filter_map(|node| node.backlog.as_mut()) {
         backlog.unfinished = backlog.only_here;
     }
 }
@@ -325,6 +367,7 @@ fn absence(
     one: &SurveyedNode,
     node: &NodeHealth,
     reports: &IndirectReports<'_>,
+    has_failed_alone: bool,
     clock: &Clock,
 ) -> Trouble {
     let name = &one.row.address;
@@ -350,7 +393,11 @@ fn absence(
     if unfinished > only_here {
         let which = if only_here > 0 { "Its other" } else { "Its" };
         let messages = counted_have(unfinished - only_here, "message");
-        text += &format!(" {which} {messages} replicas on other nodes.");
+        let place = match has_failed_alone {
+            true => " on other nodes.",
+            false => ", but perhaps only on nodes that are not running either. Keep its disk.",
+        };
+        text += &format!(" {which} {messages} replicas{place}");
     }
     Trouble { messages: only_here, ..Trouble::of_nodes(kind, vec![name.clone()], text) }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Backlog, Kind, Report, SurveyedNode, Trouble};
+use super::{Kind, NodeHealth, Report, Stop, SurveyedNode, Trouble};
 use crate::words::{counted_are, listed};
 
 /// Most nodes that a sentence names for one value.
@@ -39,9 +39,26 @@ impl Report {
     }
 }
 
-/// One line that says what new messages survive, and how many of the `backlog` have no replica. It
-/// is empty if no node says how it protects them.
-pub(super) fn summary(heard: &[SurveyedNode], backlog: Backlog) -> String {
+/// A sentence about the messages of all nodes, also of those that are down or stopped.
+fn stored_messages(nodes: &[NodeHealth], stopped: &[Stop]) -> String {
+    if nodes.iter().any(|node| node.messages_in_doubt() > 0) {
+        return "Some messages may be stored only on nodes that are not running.".to_owned();
+    }
+    let backlogs = nodes.iter().filter_map(|node| node.backlog);
+    let at_stopped_nodes: u64 = stopped.iter().map(|stop| stop.only_here).sum();
+    let only_here = at_stopped_nodes + backlogs.clone().map(|it| it.only_here).sum::<u64>();
+    if only_here > 0 {
+        format!("{} stored on only one node.", counted_are(only_here, "unfinished message"))
+    } else if backlogs.map(|it| it.unfinished).sum::<u64>() > 0 {
+        "Every unfinished message is stored on at least two nodes.".to_owned()
+    } else {
+        "There are no unfinished messages.".to_owned()
+    }
+}
+
+/// One line that says what new messages survive, and how many stored ones have no replica. It is
+/// empty if no node says how it protects them.
+pub(super) fn summary(heard: &[SurveyedNode], nodes: &[NodeHealth], stopped: &[Stop]) -> String {
     let reports = Vec::from_iter(heard.iter().filter_map(SurveyedNode::report));
     if reports.iter().all(|report| report.protection.is_none()) {
         return String::new();
@@ -65,15 +82,7 @@ pub(super) fn summary(heard: &[SurveyedNode], backlog: Backlog) -> String {
     let is_mixed =
         !is_replicated && heard.len() > 1 && reports.iter().any(|it| it.replicates_any());
     let which = if is_mixed { "Messages without replicas" } else { "New messages" };
-    let stored = match backlog {
-        Backlog { unfinished: 0, .. } => "There are no unfinished messages.".to_owned(),
-        Backlog { only_here: 0, .. } => {
-            "Every unfinished message is stored on at least two nodes.".to_owned()
-        }
-        Backlog { only_here, .. } => {
-            format!("{} stored on only one node.", counted_are(only_here, "unfinished message"))
-        }
-    };
+    let stored = stored_messages(nodes, stopped);
     let refuses = |report: &&Report| report.troubles.iter().any(|it| it.kind == Kind::TooFewNodes);
     if is_replicated && reports.iter().all(refuses) {
         return format!("New messages are refused until more nodes can store them. {stored}");
@@ -112,7 +121,7 @@ pub(super) fn judge(heard: &[SurveyedNode]) -> Vec<Trouble> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::{Health, ReplicationFactors};
+    use crate::health::{Backlog, Health, ReplicationFactors};
     use crate::sums::NodeRow;
 
     fn node(name: &str, safety: &str, cluster_size: u64) -> SurveyedNode {

@@ -271,6 +271,7 @@ fn sentences(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String
             counted(sum.dead, "dead letter"),
             clock.ago(sum.oldest)
         ),
-        _ => format!("The queue is {}. {waiting}.", kind.tag()),
+        _ if sum.channel.is_empty() => format!("The topic is {}. {waiting}.", kind.tag()),
+        _ => format!("The channel is {}. {waiting}.", kind.tag()),
     }
 }

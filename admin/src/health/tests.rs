@@ -110,7 +110,7 @@ fn ordinary_work_is_no_trouble() {
     assert!(paused.is_well);
     assert_eq!(
         paused.troubles[0].text,
-        "t/c: The queue is paused. 2,471 messages are waiting on a."
+        "t/c: The channel is paused. 2,471 messages are waiting on a."
     );
 }
 
@@ -151,6 +151,22 @@ fn a_dead_node_is_named_with_what_it_has_last_reported() {
         texts(&[missing("a", &[]), silent("b", false)]),
         ["b hangs or is unreachable (why)."]
     );
+}
+
+#[test]
+fn the_messages_of_a_dead_node_are_not_called_safe_while_another_node_is_missing() {
+    let backlog = Backlog { unfinished: 4, only_here: 0 };
+    let report = Report {
+        down: vec![Down { node: "c".to_owned(), seconds: None }],
+        absent: vec![Absent { node: "stopped".to_owned(), ..Absent::default() }],
+        neighbours: vec![ReportedBacklog { node: "c".to_owned(), backlog, milliseconds: 1 }],
+        protection: Some(Protection::default()),
+        ..Report::default()
+    };
+    let found = health(&[node("a", report), silent("c", true)]);
+    assert!(found.troubles[0].text.ends_with("not running either. Keep its disk."), "{found:?}");
+    assert!(found.survives.ends_with("only on nodes that are not running."), "{found:?}");
+    assert!(found.nodes[1].cost_of_forgetting().starts_with("The replicas of 4 messages may"));
 }
 
 #[test]

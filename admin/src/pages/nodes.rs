@@ -8,9 +8,9 @@ use super::frame::{Frame, Tab, headline};
 use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, number, numbers, past_cell, text};
 use super::troubles::About;
-use crate::health::{Backlog, Disk, Health, NodeHealth, NodeState};
+use crate::health::{Disk, Health, NodeHealth, NodeState};
 use crate::sums::{Key, Metric, signed};
-use crate::words::{count, counted, counted_are, lasted, size};
+use crate::words::{count, counted, lasted, size};
 
 impl Listed for NodeHealth {
     fn name(&self) -> String {
@@ -148,16 +148,13 @@ pub(super) fn state(node: &NodeHealth) -> Markup {
     }
 }
 
-/// What a visitor must know before a node is forgotten. `only_here`: its messages that are known to
-/// have no replica.
-pub(super) fn cost_of_forgetting(name: &str, only_here: u64) -> String {
-    let loss = match only_here {
-        0 => "Any message without a replica stays on its disk.".to_owned(),
-        _ => format!("{} stored only on its disk.", counted_are(only_here, "message")),
-    };
+/// What a visitor must know before a node is forgotten.
+pub(super) fn forgetting(node: &NodeHealth) -> String {
     format!(
-        "Use this for a node that will never return. The other nodes stop waiting for {name}, and \
-         rebuild its replicas. {loss}"
+        "Use this for a node that will never return. The other nodes stop waiting for {}, and \
+         rebuild its replicas. {}.",
+        node.row.address,
+        node.cost_of_forgetting()
     )
 }
 
@@ -165,11 +162,9 @@ pub(super) fn cost_of_forgetting(name: &str, only_here: u64) -> String {
 pub(super) fn actions(frame: &Frame, node: &NodeHealth) -> Markup {
     let name = &node.row.address;
     let to = &frame.link(&["nodes", name]);
-    let Backlog { unfinished, only_here } = node.backlog.unwrap_or_default();
+    let unfinished = node.backlog.unwrap_or_default().unfinished;
     match node.state {
-        NodeState::Down => {
-            confirm(to, "forget", "Forget", name, &cost_of_forgetting(name, only_here))
-        }
+        NodeState::Down => confirm(to, "forget", "Forget", name, &forgetting(node)),
         _ if node.uptime.is_none() || !node.row.is_grapevine() => html! {},
         _ if node.is_draining => button(to, "undrain", "End the drain"),
         _ => {

@@ -48,7 +48,7 @@ fn over_tcp(clients: &[ClientRow]) -> Vec<Row> {
             (process_head(&process))
             (numbers([count(process.published()), count(process.connections.len())]))
         } };
-        rows.push(Row { published: u64::try_from(process.published()).unwrap_or(0), cells });
+        rows.push(Row { published: process.published(), cells });
     }
     rows
 }

@@ -4,8 +4,8 @@ use maud::{Markup, html};
 
 use super::form::{Question, button};
 use super::frame::Frame;
-use super::nodes::cost_of_forgetting;
-use crate::health::{Kind, Trouble};
+use super::nodes::forgetting;
+use crate::health::{Kind, NodeState, Trouble};
 use crate::words::escaped;
 
 /// What a visitor can do about a trouble.
@@ -34,15 +34,20 @@ fn for_node(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
     let to = &frame.link(&["nodes", name]);
     let (advice, buttons) = match trouble.kind {
         Kind::Down => {
+            // A new node may have the address of the one that is down.
+            let mut nodes = frame.health.iter().flat_map(|health| &health.nodes);
+            let node = nodes.find(|it| it.row.address == *name && it.state == NodeState::Down)?;
             let question = Question {
                 to,
                 fields: &[("action", "forget")],
                 label: "Forget this node",
                 of: name,
-                consequence: &cost_of_forgetting(name, trouble.messages),
+                consequence: &forgetting(node),
                 yes: "Forget it",
             };
-            ("Start the node. If it will not return, forget it.", question.ask())
+            let advice = "Start the node, or a new one at the same address. If nothing will take \
+                its place, forget it.";
+            (advice, question.ask())
         }
         Kind::AllDraining => {
             let label = format!("End the drain of {name}");
@@ -68,8 +73,10 @@ fn for_queue(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
         Kind::Expiring => ("Add consumers, or raise message_ttl.", policies),
         Kind::Throttled => ("To speed it up, raise the limit.", policies),
         Kind::Paused => ("", button(&to, "unpause", &format!("Resume {name}"))),
-        Kind::DeadLetters => ("See why they failed. Then retry them, or drop them.", letters),
-        Kind::AllFailing => ("Fix the consumers, and then retry the dead letters.", letters),
+        Kind::DeadLetters => {
+            ("Read the reasons, and then return or drop the dead letters.", letters)
+        }
+        Kind::AllFailing => ("Fix the consumers, and then return the dead letters.", letters),
         Kind::Failing => (
             "Inspect the message. To limit retries, set max_attempts in a policy.",
             html! { (message) (policies) },
@@ -78,7 +85,10 @@ fn for_queue(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
             "Let a consumer finish the message, or make it a dead letter.",
             html! { (message) (unblock(&to, message_id)) },
         ),
-        Kind::NoConsumer | Kind::NoChannel => (trouble.kind.advice(), delete(&to, &name)),
+        Kind::NoConsumer | Kind::NoChannel => (
+            "Start a consumer. If nobody needs the messages, delete the queue.",
+            delete(&to, &name),
+        ),
         _ => return None,
     };
     Some(Remedy { advice, buttons })

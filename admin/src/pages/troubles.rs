@@ -143,7 +143,12 @@ impl Frame {
     fn trouble(&self, trouble: &Trouble) -> Markup {
         let remedy = remedy(self, trouble);
         let advice = remedy.as_ref().map_or(trouble.advice.as_str(), |it| it.advice);
-        html! { li class=(class(trouble.level)) {
+        // With this key, a refresh cannot turn an open question into one about another trouble.
+        let subject =
+            if trouble.topic.is_empty() { trouble.nodes.join(" ") } else { String::new() };
+        let key =
+            format!("{} {}/{} {subject}", trouble.kind.name(), trouble.topic, trouble.channel);
+        html! { li class=(class(trouble.level)) data-row=[remedy.is_some().then_some(key)] {
             span class="level" { (label(trouble.level)) }
             div class="what" {
                 a href=(self.link_of(trouble)) { (with_code(&trouble.text)) }

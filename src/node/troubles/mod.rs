@@ -43,7 +43,8 @@ fn damage_trouble(registry: &Registry) -> Option<String> {
 
 fn drain_trouble(node: &Node, unfinished: u64) -> String {
     let is_needed = unfinished == 0 && !node.drain.is_complete();
-    let more = if is_needed { ", but other nodes still need it" } else { "" };
+    let more =
+        if is_needed { ", but must keep running until other nodes have its replicas" } else { "" };
     let left = counted(unfinished, "message");
     format!("The node is draining, and accepts no new messages. It has {left} left{more}.")
 }
@@ -85,7 +86,7 @@ fn replication_trouble(registry: &Registry) -> Option<String> {
             "The link to the node that delivers the messages may be down".to_owned()
         }
         Shortage::Failover => {
-            "The node that delivered the messages is down, and a failover is due".to_owned()
+            "Their node is down, and another one is about to take them over".to_owned()
         }
         Shortage::RepairIn(time) => format!(
             "A node with replicas is down, and another node will take its place in {} \

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use grapevine_admin::health::{Level, NodeState, TopicHome, Trouble};
-use grapevine_admin::words::{counted, counted_are, plain};
+use grapevine_admin::health::{Kind, Level, NodeState, TopicHome, Trouble};
+use grapevine_admin::words::{counted, counted_are, counted_have, plain};
 use grapevine_broker::DEAD_SUFFIX;
 use grapevine_format::lasted_briefly;
 
@@ -63,23 +63,39 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
         }
         text += &more(cluster.disagreements.len(), DISAGREEMENTS_MAX, "disagreement");
     }
-    let versions = Vec::from_iter(versions).join(" and ");
-    let version = if versions.is_empty() { "is not known" } else { "is " };
-    text + &format!(
-        "\nThe first node asked was {}. The version {version}{versions}.\n",
-        cluster.asked
-    )
+    text += &format!("\nThe cluster was reached through {}.", cluster.asked);
+    if !versions.is_empty() {
+        let products = Vec::from_iter(versions.into_iter().map(product));
+        text += &format!(" It runs {}.", products.join(" and "));
+    }
+    text + "\n"
+}
+
+/// `Grapevine 0.4.0` or `NSQ 1.3.0`. A node's version begins with that of NSQ, for its clients.
+fn product(version: &str) -> String {
+    match version.split_once("+grapevine.") {
+        Some((_, own)) => format!("Grapevine {own}"),
+        None => format!("NSQ {version}"),
+    }
 }
 
 fn verdict(cluster: &ClusterDocument) -> String {
-    let unhealthy = cluster.nodes.iter().filter(|node| !node.state.is_well()).count();
-    let state = match unhealthy {
-        0 if cluster.is_well => "all well".to_owned(),
-        0 if cluster.disagreements.is_empty() => "all up".to_owned(),
-        0 => "which disagree about each other".to_owned(),
-        _ => format!("and {} unhealthy", counted_are(unhealthy as u64, "node")),
-    };
-    format!("The cluster has {}, {state}.", counted(cluster.nodes.len(), "node"))
+    let size = format!("The cluster has {}", counted(cluster.nodes.len(), "node"));
+    let unwell = cluster.nodes.iter().filter(|node| !node.state.is_well());
+    let down = unwell.clone().filter(|node| node.state == NodeState::Down).count() as u64;
+    let others = unwell.count() as u64 - down;
+    let are_down = format!("{} down", counted_are(down, "node"));
+    let have_problems = format!("{} a problem", counted_have(others, "node"));
+    match (down, others) {
+        (0, 0) if cluster.is_well => format!("{size}, all well."),
+        (0, 0) if cluster.disagreements.is_empty() => {
+            format!("{size}, all running. The problems above need attention.")
+        }
+        (0, 0) => format!("{size}, which disagree about each other."),
+        (_, 0) => format!("{size}, of which {are_down}."),
+        (0, _) => format!("{size}, of which {have_problems}."),
+        (_, _) => format!("{size}, of which {are_down} and {have_problems}."),
+    }
 }
 
 /// What needs an operator, and an empty line after it.
@@ -95,7 +111,9 @@ fn sentences(troubles: &[&Trouble]) -> String {
     let mut text = String::new();
     for of_kind in troubles[..troubles.len().min(TROUBLES_MAX)].chunk_by(is_alike) {
         text.extend(of_kind.iter().map(|it| plain(&it.text) + "\n"));
-        if of_kind[0].level < Level::Notice {
+        if of_kind[0].level < Level::Notice
+            || matches!(of_kind[0].kind, Kind::Paused | Kind::Draining)
+        {
             text += &format!("  {}\n", plain(&of_kind[0].advice));
         }
     }
@@ -171,7 +189,7 @@ fn channels(channels: &[ChannelStatus]) -> String {
 }
 
 fn homes(homes: &[TopicHome]) -> String {
-    let mut rows = vec![vec!["topic".to_owned(), "home".to_owned()]];
+    let mut rows = vec![vec!["topic".to_owned(), "served by (home)".to_owned()]];
     rows.extend(homes.iter().take(HOMES_MAX).map(|it| vec![plain(&it.topic), plain(&it.home)]));
     table(&rows, |_| false) + &more(homes.len(), HOMES_MAX, "topic")
 }
@@ -241,7 +259,7 @@ mod tests {
             "b:1 is down",
             "  Start it.",
             "",
-            "The cluster has 2 nodes, and 1 node is unhealthy.",
+            "The cluster has 2 nodes, of which 1 node is down.",
             "",
             "node  state  up for  topics  channels  waiting  in flight  deferred  connections",
             "a:1   ok     1h 23m       2         3    1,234          0         0            1",
@@ -250,13 +268,13 @@ mod tests {
             "channel  waiting  in flight  deferred  connections  nodes",
             "t/c        1,234          0         0            0      1  paused",
             "",
-            "topic  home",
+            "topic  served by (home)",
             "t      a:1",
             "",
             "The nodes disagree:",
             "  a:1 does not see b:1.",
             "",
-            "The first node asked was a:1. The version is 1.3.0.",
+            "The cluster was reached through a:1. It runs NSQ 1.3.0.",
             "",
         ];
         assert_eq!(text(&cluster, 6_000), lines.join("\n"));

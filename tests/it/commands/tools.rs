@@ -109,7 +109,7 @@ fn status_shows_all_nodes_from_any_and_fails_when_one_is_down() {
     assert_eq!(code, Some(1), "{seen}");
     assert_eq!(dead.map(|node| &node["reason"]), Some(&json!("Connection refused")), "{seen}");
     let text = grapevine(&["status", &asked]);
-    assert!(text.stdout.contains("3 nodes, and 1 node is unhealthy"), "{}", text.stdout);
+    assert!(text.stdout.contains("3 nodes, of which 1 node "), "{}", text.stdout);
 }
 
 #[test]

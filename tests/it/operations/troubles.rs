@@ -388,7 +388,7 @@ fn a_channel_whose_messages_all_become_dead_letters_is_a_trouble_until_one_is_fi
         consumer.command(&format!("REQ {id} 0"), None);
     }
     eventually("it is a trouble", || tool(&node, "status").1.contains("The last 5 messages"));
-    assert_says(&node, "status", 1, "grapevine dead retry t/c");
+    assert_says(&node, "status", 1, "grapevine dead return t/c");
     node.post_ok("/pub?topic=t", b"good");
     consumer.take();
     eventually("all is well", || tool(&node, "status").0 == Some(0));
