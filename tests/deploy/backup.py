@@ -10,15 +10,20 @@ from chart import CHANNELS, THREE, consuming, ledger, publishing
 from deliveries import expect_progress, report
 from steps import LOGS, attempt, expect, play, shell
 
-SECTION = Path("docs/kubernetes.md").read_text().partition("## Backup and restore")[2].partition("\n## ")[0]
-BACK_UP, RESTORE = re.findall(r"```sh needs=kubernetes\n(.*?)```", SECTION, re.DOTALL)
 FOLDER = tempfile.mkdtemp(dir="/run")
+
+
+def commands_under(heading: str) -> str:
+    section = Path("docs/kubernetes.md").read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    blocks = re.findall(r"```sh needs=kubernetes\n(.*?)```", section, re.DOTALL)
+    expect(len(blocks) > 0, f"the manual has no commands under {heading!r}")
+    return "".join(blocks)
 
 
 def back_up_a_backlog() -> None:
     with publishing():
         expect_progress(ledger)
-    typed = attempt(f"cd {FOLDER}; {BACK_UP}")
+    typed = attempt(f"cd {FOLDER}; {commands_under('Making a backup')}")
     expect(typed.returncode == 0, typed.stderr)
     here, in_pods = (re.findall(r"^[0-9a-f]{64}", text, re.MULTILINE) for text in (typed.stdout, typed.stderr))
     expect(len(here) == 3 and here == in_pods, f"the checksums differ: {typed.stdout}{typed.stderr}")
@@ -30,7 +35,7 @@ def lose_all_volumes() -> None:
 
 
 def restore_and_deliver_the_backlog() -> None:
-    shell(f"cd {FOLDER}; {RESTORE}")
+    shell(f"cd {FOLDER}; {commands_under('Restoring a backup')}")
     with consuming():
         pods.wait_until_well(THREE)
         report(ledger, CHANNELS)

@@ -110,7 +110,7 @@ def make_the_secrets_as_in_the_manual() -> None:
     shell(f"cd {FILES}; {new_key} -subj /CN=orders-ca -keyout ca.key -out ca.pem")
     signed = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE"
     shell(f"cd {FILES}; {new_key} {signed} -subj /CN=shop -keyout - -out - >client.pem")
-    section = Path("docs/kubernetes.md").read_text().partition("\n## TLS and roles\n")[2]
+    section = Path("docs/kubernetes.md").read_text().partition("\n## Installing with TLS and roles\n")[2]
     shell(f"cd {FILES}; " + section.partition("```sh needs=kubernetes\n")[2].partition("```")[0])
     wire.usual.tls, wire.usual.secret = tls(), "of the shop"
 
