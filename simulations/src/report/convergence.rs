@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "slow without optimisation; .ci/run runs it"]
+    #[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
     fn every_metric_of_the_table_is_measured_and_plausible() {
         let report = Report::make(&settings(&[]), &|| ());
         assert_eq!(report.lines.len(), LINES.len());

@@ -76,7 +76,7 @@ fn every_builtin_scenario_parses_and_plans() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_plan_comes_back_from_its_file_as_it_was() {
     for builtin in builtin::list() {
         let scenario = Scenario::parse(builtin.text, builtin.name).unwrap();
@@ -153,7 +153,7 @@ fn plan(text: &str) -> Plan {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn what_does_not_say_when_it_is_over_happens_and_counts_as_half_a_minute() {
     for action in [
         "crash = { node = 1 }",

@@ -62,7 +62,7 @@ fn figures(cluster: &Cluster, name: &str) -> Figures {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn losses_are_those_that_the_guarantees_allow() {
     let outages = ["lose-node-n2", "lose-zone-a", "cut-zone-b", "power-cut", "rolling-restart"];
     for (replicas, durability, expected) in [
@@ -92,7 +92,7 @@ fn a_backlog_is_lost_with_its_node_and_the_advice_is_tried() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_backlog_is_only_as_safe_as_the_replicas_that_it_really_has() {
     let mut cluster = cluster(2, Durability::Kernel);
     cluster.topics[0].backlog[0] = Backlog { messages: 9_000, unreplicated: 5_000, in_one_zone: 7 };
@@ -103,7 +103,7 @@ fn a_backlog_is_only_as_safe_as_the_replicas_that_it_really_has() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn publishers_wait_for_the_node_that_is_the_real_home() {
     let mut cluster = cluster(2, Durability::Kernel);
     cluster.policies = "[[policy]]\ntopic = \"orders\"\nonce = \"1h\"\n".to_owned();
@@ -117,7 +117,7 @@ fn publishers_wait_for_the_node_that_is_the_real_home() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn messages_of_a_lost_node_do_not_wait_until_another_node_has_no_backlog() {
     let mut cluster = cluster(2, Durability::Kernel);
     cluster.topics[0].replicas[3..].fill(1);
@@ -126,7 +126,7 @@ fn messages_of_a_lost_node_do_not_wait_until_another_node_has_no_backlog() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn one_node_with_weaker_settings_is_found() {
     let mut cluster = cluster(2, Durability::Fsync);
     cluster.topics[0].replicas[2] = 1;
@@ -142,7 +142,7 @@ fn one_node_with_weaker_settings_is_found() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_cut_costs_duplicates_and_a_short_wait_and_a_lone_node_refuses_if_it_must() {
     let mut cluster = cluster(2, Durability::Kernel);
     let cut = play(&cluster, "cut-zone-b");
@@ -157,7 +157,7 @@ fn a_cut_costs_duplicates_and_a_short_wait_and_a_lone_node_refuses_if_it_must() 
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn each_topic_follows_its_own_policies() {
     let mut cluster = cluster(2, Durability::Kernel);
     cluster.policies = "[[policy]]\ntopic = \"ord*\"\nonce = \"1h\"\n\
@@ -182,7 +182,7 @@ fn each_topic_follows_its_own_policies() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn what_a_policy_drops_afterwards_hides_no_loss() {
     let mut cluster = cluster(1, Durability::Kernel);
     cluster.policies =
@@ -194,7 +194,7 @@ fn what_a_policy_drops_afterwards_hides_no_loss() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn too_few_nodes_for_min_replicas_are_named_or_refused() {
     let mut cluster = cluster(3, Durability::Kernel);
     cluster.set_min_replicas(3);
@@ -206,7 +206,7 @@ fn too_few_nodes_for_min_replicas_are_named_or_refused() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_large_cluster_keeps_its_zones_its_weakest_node_and_each_kind_of_topic() {
     let mut large = cluster(2, Durability::Kernel);
     large.nodes = (0..60)
@@ -272,7 +272,7 @@ fn a_guard_that_selects_no_outage_is_refused() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn stock_consumers_miss_a_restarted_node_until_their_next_lookup_and_a_gateway_does_not() {
     let mut cluster = cluster(2, Durability::Kernel);
     assert!(figures(&cluster, "rolling-restart").message_wait_s < 3.0);
@@ -285,7 +285,7 @@ fn stock_consumers_miss_a_restarted_node_until_their_next_lookup_and_a_gateway_d
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn advice_on_duplicates_names_a_setting_that_a_run_has_found_to_help() {
     let cluster = cluster(1, Durability::Kernel);
     let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
@@ -305,7 +305,7 @@ fn pair() -> Cluster {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_node_is_cut_off_also_in_a_cluster_without_zones() {
     let cut = figures(&pair(), "cut-node-n2");
     assert_eq!((cut.lost, cut.never_acknowledged), (0, 0));
@@ -313,7 +313,7 @@ fn a_node_is_cut_off_also_in_a_cluster_without_zones() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn the_page_says_that_publishers_never_recover_and_leaves_gossip_out() {
     let rehearsal = rehearsal(&pair(), "lose-node-n2");
     let mut recording = crate::render::Recording::new(&rehearsal.plan);

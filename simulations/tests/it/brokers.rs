@@ -15,7 +15,7 @@ fn run(seed: u64) -> Outcome {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn brokers_keep_their_rules_in_200_runs_with_all_kinds_of_trouble() {
     let mut sums = std::collections::BTreeMap::<String, u64>::new();
     for seed in 0..200 {
@@ -33,7 +33,7 @@ fn brokers_keep_their_rules_in_200_runs_with_all_kinds_of_trouble() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_run_with_brokers_is_the_same_run_twice_also_when_it_is_recorded() {
     for seed in 0..5 {
         let mut trace = Trace::default();
@@ -61,7 +61,7 @@ fn run_all(scenario: &str, seeds: std::ops::Range<u64>) -> std::collections::BTr
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn policies_keep_their_rules_and_do_something() {
     let sums = run_all("policies", 0..30);
     for name in ["overflowed", "dropped", "dead_letters"] {
@@ -70,7 +70,7 @@ fn policies_keep_their_rules_and_do_something() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn keys_keep_their_order_and_repeats_are_stored_once() {
     let sums = run_all("order", 0..30);
     for name in ["finished", "repeats", "dead_letters"] {
@@ -79,7 +79,7 @@ fn keys_keep_their_order_and_repeats_are_stored_once() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn what_policies_take_from_messages_with_replicas_is_finished_everywhere() {
     let scenario = builtin::find("copies").expect("it is built in");
     for (seed, policy) in (0..20).zip(QueuePolicy::ANY.into_iter().cycle()) {
@@ -91,7 +91,7 @@ fn what_policies_take_from_messages_with_replicas_is_finished_everywhere() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn no_key_stands_still_when_its_messages_are_taken_over() {
     let scenario = builtin::find("copies").expect("it is built in");
     for seed in 0..6 {
@@ -104,7 +104,7 @@ fn no_key_stands_still_when_its_messages_are_taken_over() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn replicas_keep_their_rules_in_100_runs_with_all_kinds_of_trouble() {
     let sums = run_all("copies", 0..100);
     for name in ["acknowledged", "finished", "degraded", "redelivered"] {
@@ -160,14 +160,14 @@ fn each_planted_bug_breaks_its_rule() {
 
 /// In this run a restarted node keeps a finished part for replays, and gets more records.
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_finished_chapter_that_grows_again_brings_nothing_that_is_finished() {
     let scenario = builtin::find("copies").expect("it is built in");
     assert_eq!(execute(&scenario.plan(0x905), None).violation, None);
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn replicas_keep_their_rules_on_slow_disks() {
     let scenario = builtin::find("copies").expect("it is built in");
     let scenario = scenario.set("broker.disk_delay", "1ms..30ms").expect("a key");
@@ -178,7 +178,7 @@ fn replicas_keep_their_rules_on_slow_disks() {
 
 /// One after the other, the disk would have more than twice the work that it can do.
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn the_replicas_of_many_topics_do_not_wait_for_each_other() {
     let degraded = |delay: &str| {
         let text = format!(
@@ -218,7 +218,7 @@ run = { heal = "35s", end = "heal + 30s" }
 "#;
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn names_outlive_the_only_node_of_their_topic() {
     let scenario = Scenario::parse(RARE_TOPICS, "rare-topics").expect("a valid scenario");
     for seed in 0..10 {

@@ -49,7 +49,7 @@ fn a_change_need_not_reach_a_node_that_is_cut_off_or_frozen() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_producer_is_a_phantom_however_it_became_unreachable() {
     for fault in [
         ISOLATED,

@@ -52,7 +52,7 @@ fn assert_agreed_within(seconds: u64, plan: &Plan) {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn five_nodes_survive_any_storm_and_agree_afterwards() {
     let seeds = std::env::var("GRAPEVINE_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let scenario = builtin::find("swarm").expect("a scenario that ships");
@@ -81,7 +81,7 @@ fn an_idle_cluster_says_little() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn two_halves_agree_soon_after_a_long_partition() {
     for seed in 0..20 {
         let mut plan = calm(6, 60, seed);
@@ -91,7 +91,7 @@ fn two_halves_agree_soon_after_a_long_partition() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn an_isolated_node_comes_back() {
     for seed in 0..20 {
         let mut plan = calm(3, 40, seed);
@@ -102,7 +102,7 @@ fn an_isolated_node_comes_back() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_cluster_that_was_killed_whole_is_whole_again_after_its_restart() {
     for seed in 0..20 {
         let mut plan = calm(5, 20, seed);

@@ -84,7 +84,7 @@ fn mistakes_in_names_and_topics_are_explained() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn replicas_return_to_the_other_zone_when_it_is_back() {
     let faults = r#"
 [[fault]]
@@ -104,7 +104,7 @@ crash = { node = "a", disk = "destroyed" }
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_backlog_gets_its_replica_in_the_other_zone_back() {
     let faults = r#"
 [[fault]]
@@ -137,7 +137,7 @@ fn the_timeline_adds_up_to_the_figures() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_random_load_shows_losses_only_where_a_fault_can_cause_them() {
     let mut runs_with_losses = 0;
     for name in ["broker", "policies", "order", "copies", "handovers", "homes", "procedures"] {

@@ -91,7 +91,7 @@ fn the_same_run_gives_the_same_bytes() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_hundred_nodes_for_ten_minutes_fit_into_two_megabytes() {
     let mut feed = split_brain(100, 50, 600, 120..300);
     feed.rate = 9;
@@ -108,7 +108,7 @@ static THOUSAND: LazyLock<String> = LazyLock::new(|| {
 });
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn a_thousand_nodes_fit_as_well() {
     let page = &*THOUSAND;
     show("thousand.html", page);
@@ -126,7 +126,7 @@ fn the_data_of_the_page_are_json() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn every_scenario_that_comes_with_the_program_has_a_page() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/builtin");
     let mut files: Vec<_> = std::fs::read_dir(folder)

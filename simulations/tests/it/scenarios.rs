@@ -231,7 +231,7 @@ fn the_cases_are_numbered_and_each_says_what_it_is() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn each_case_does_what_it_says_and_the_cluster_comes_through() {
     let mut failures = Vec::new();
     for (name, text) in files() {
@@ -264,7 +264,7 @@ fn each_case_does_what_it_says_and_the_cluster_comes_through() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// `.ci/run` has many more seeds of each of these scenarios, and `.ci/nightly` has fresh ones.
+/// `.ci/run swarms` has many more seeds of these scenarios, and `.ci/nightly` has fresh ones.
 #[test]
 fn each_kind_of_simulation_passes_a_short_run() {
     let of_gossip = ["swarm", "bad-network"];
@@ -294,7 +294,7 @@ fn each_kind_of_simulation_passes_a_short_run() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn what_ships_passes_with_more_seeds_than_one() {
     let small = builtin::list().iter().filter(|it| !["hundred", "year"].contains(&it.name));
     for builtin in small {
@@ -308,7 +308,7 @@ fn what_ships_passes_with_more_seeds_than_one() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn seeds_with_rare_faults_of_brokers_pass() {
     // A swarm needs thousands of seeds to meet these cases. A change of frames or timers gives a
     // seed another course, so prefer a planted bug or a coverage point to a new one.

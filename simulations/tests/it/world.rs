@@ -90,7 +90,7 @@ fn removing_a_fault_leaves_the_randomness_of_other_links_as_it_was() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn two_halves_know_each_other_again_soon_after_the_partition_heals() {
     for seed in 0..10 {
         let mut plan = calm(6, seed);
@@ -333,7 +333,7 @@ fn what_happens_once_in_ages_happens_in_no_run_and_the_run_goes_on() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; .ci/run runs it"]
+#[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
     let broker = BrokerPlan {
         disk_delay: Duration::ZERO,
