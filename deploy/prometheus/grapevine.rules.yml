@@ -42,6 +42,16 @@ groups:
             They stopped answering without leaving the cluster. Messages without a replica wait on their disks.
             `grapevine status` names them, and `grapevine members forget` removes one that will not return.
 
+      - alert: GrapevineNodeMissing
+        expr: max by (job) (grapevine_troubles{kind="missing"})
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes that were stopped and have not returned: {{ $value }}"
+          description: >-
+            `grapevine status` names them. Start them, or remove them with `grapevine members forget`.
+
       - alert: GrapevineStoppedWithMessages
         expr: max by (job) (grapevine_troubles{kind="stopped"})
         for: 5m

@@ -59,6 +59,8 @@ tests:
     input_series:
       - series: grapevine_troubles{job="g", instance="a", kind="stopped"}
         values: 1x40
+      - series: grapevine_troubles{job="g", instance="a", kind="missing"}
+        values: 1x40
       - series: grapevine_troubles{job="g", instance="a", kind="expiring", topic="t", channel="c"}
         values: 1x40
       - series: grapevine_troubles{job="g", instance="a", kind="crashes"}
@@ -80,6 +82,7 @@ tests:
         eval_time: 31m
         exp_samples:
           - {labels: '{alertname="GrapevineStoppedWithMessages"}', value: 1}
+          - {labels: '{alertname="GrapevineNodeMissing"}', value: 1}
           - {labels: '{alertname="GrapevineMessagesExpire", channel="c"}', value: 1}
           - {labels: '{alertname="GrapevineKeepsRestarting"}', value: 2}
           - {labels: '{alertname="GrapevineReplicasDiffer"}', value: 1}

@@ -10,7 +10,7 @@ impl Kind {
             Self::Split => {
                 "Repair the network between the groups. The nodes then reconnect by themselves."
             }
-            Self::Down | Self::HomeIncomplete => {
+            Self::Down | Self::Missing | Self::HomeIncomplete => {
                 "Start the node, or a new one at the same address. If nothing will take its place, \
                  run `grapevine members forget NODE`."
             }

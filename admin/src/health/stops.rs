@@ -1,6 +1,6 @@
 //! Nodes that were stopped cleanly. Gossip drops such a node at once, so the other nodes report it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -66,14 +66,37 @@ impl<'a> Stops<'a> {
         })
     }
 
-    /// The stops of nodes that are no members now, and have messages.
-    pub(super) fn with_messages(&self, heard: &[SurveyedNode]) -> impl Iterator<Item = &'a Stop> {
+    /// The stops of nodes that are no members now.
+    fn of_gone_nodes(&self, heard: &[SurveyedNode]) -> impl Iterator<Item = &'a Stop> {
         let open = self.by_node.values().filter(|stop| stop.stage != StopStage::Settled);
-        let gone = open.filter(move |stop| !heard.iter().any(|one| is_of(stop, one)));
-        gone.filter(|stop| stop.only_here > 0).copied()
+        open.filter(move |stop| !heard.iter().any(|one| is_of(stop, one))).copied()
     }
 
-    /// A trouble for each of them.
+    /// The stops of nodes that are no members now, and have messages.
+    pub(super) fn with_messages(&self, heard: &[SurveyedNode]) -> impl Iterator<Item = &'a Stop> {
+        self.of_gone_nodes(heard).filter(|stop| stop.only_here > 0)
+    }
+
+    /// A warning for each stopped node that has left no messages behind, but is expected back.
+    /// Without it, nobody would notice a machine that does not return from a reboot.
+    fn missing_nodes(&self, heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
+        let reports = heard.iter().filter_map(SurveyedNode::report);
+        let expected = BTreeSet::from_iter(reports.flat_map(|it| &it.absent).map(|it| &it.node));
+
+        let mut troubles = Vec::new();
+        for Stop { node, name, seconds, only_here, .. } in self.of_gone_nodes(heard) {
+            if *only_here == 0 && *seconds >= RESTART_SECONDS_MAX && expected.contains(node) {
+                let text = format!(
+                    "{name} has been stopped since {}, so the cluster is missing a node.",
+                    clock.ago(*seconds)
+                );
+                troubles.push(Trouble::of_nodes(Kind::Missing, vec![name.clone()], text));
+            }
+        }
+        troubles
+    }
+
+    /// A trouble for each stopped node that has messages, or is expected back.
     pub(super) fn judge(&self, heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
         let troubles = self.with_messages(heard).map(|stop| {
             let Stop { name, seconds, only_here, .. } = stop;
@@ -85,7 +108,7 @@ impl<'a> Stops<'a> {
             );
             Trouble { messages: *only_here, ..Trouble::of_nodes(kind, vec![name.clone()], text) }
         });
-        troubles.collect()
+        troubles.chain(self.missing_nodes(heard, clock)).collect()
     }
 }
 

@@ -334,3 +334,23 @@ fn advice_has_the_real_names_and_each_kind_has_its_own() {
     let mut known = Kind::ALL.iter().filter(|kind| **kind != Kind::Other);
     assert!(known.all(|kind| kind.advice() != Kind::Other.advice()));
 }
+
+#[test]
+fn a_stopped_node_without_messages_is_reported_while_it_is_expected_back() {
+    let after_stop = |seconds, is_expected: bool| {
+        let name = "c:4151".to_owned();
+        let stage = StopStage::Ended;
+        let stop = Stop { node: "c".to_owned(), name, stage, seconds, ..Stop::default() };
+        let absent = Absent { node: stop.node.clone(), name: stop.name.clone() };
+        let absent = Vec::from_iter(is_expected.then_some(absent));
+        health(&[node("a", Report { stops: vec![stop], absent, ..Report::default() })])
+    };
+
+    let overdue = after_stop(180, true);
+    assert!(!overdue.is_well);
+    assert!(overdue.troubles[0].text.starts_with("c:4151 has been stopped since 07:57"));
+    assert!(overdue.troubles[0].advice.contains("members forget c:4151"));
+
+    assert!(after_stop(RESTART_SECONDS_MAX - 1, true).is_well, "a restart");
+    assert!(after_stop(180, false).is_well, "a node that was drained or replaced");
+}

@@ -169,7 +169,7 @@ impl Frame {
             (Kind::Split, _) => self.link(&["cluster"]),
             (Kind::Replicas, _) => self.link(&["copies"]),
             // A stopped node has no page.
-            (Kind::Stopped | Kind::Restart, _) => self.link(&["nodes"]),
+            (Kind::Stopped | Kind::Missing | Kind::Restart, _) => self.link(&["nodes"]),
             (_, [node]) => self.link(&["nodes", node]),
             _ => self.link(&["nodes"]),
         }
