@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Parser;
 use grapevine_admin::words::{counted, listed, plain};
-use grapevine_broker::DETAIL_BYTES_MAX;
+use grapevine_broker::{DETAIL_BYTES_MAX, DeadReason};
 use grapevine_protocol::documents::{DetailedLetter, LettersPage, SearchDocument, SeekDocument};
 use grapevine_remote::down::nodes_up;
 use grapevine_remote::fan_out::{Replies, Timeout};
@@ -24,6 +24,9 @@ return gives them back to the channel for new attempts; retry is another name fo
 drop deletes them.
 make turns one waiting, deferred or in-flight message into a dead letter, so that the channel
 no longer delivers it. That also cancels a delayed job.";
+
+const UNKNOWN_REASON: &str =
+    "Note: -reason takes max_attempts, rejected or given_up, and not a worker's own text.\n";
 
 #[derive(Clone, Debug, Parser)]
 #[command(after_help = VERBS_HELP)]
@@ -86,6 +89,10 @@ pub fn main(flags: DeadFlags, words: &[String]) -> Started {
     change_flags.node.check()?;
     let reason = reason.unwrap_or_default();
     let contains = contains.unwrap_or_default();
+    if verb != Verb::Make && !reason.is_empty() && !is_known_reason(&reason) {
+        // This is no error, because a newer node may know further reasons.
+        change_flags.say(UNKNOWN_REASON);
+    }
     let filter = query_of(&[("id", &ids.join(",")), ("reason", &reason), ("contains", &contains)]);
     Ok(match verb {
         Verb::Make => {
@@ -97,6 +104,11 @@ pub fn main(flags: DeadFlags, words: &[String]) -> Started {
             handle(&change_flags, &queue, verb, &filter, &ids),
         ),
     })
+}
+
+fn is_known_reason(name: &str) -> bool {
+    let known = [DeadReason::MaxAttempts, DeadReason::Rejected, DeadReason::GivenUp];
+    known.iter().any(|reason| reason.as_str() == name)
 }
 
 /// Lists, returns or drops the letters that `filter` selects. `ids`: those that it names.

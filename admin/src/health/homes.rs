@@ -97,8 +97,8 @@ fn waits(topic: &str, seconds: u64, awaited: Vec<String>) -> Trouble {
 
 fn incomplete(topic: &str, missing: Vec<String>) -> Trouble {
     let text = format!(
-        "{topic}: The topic is being delivered without {}. If any messages are stored only there, \
-         they may arrive out of order, or as duplicates.",
+        "{topic}: The topic is being delivered without {}. Messages with a replica on a running \
+         node are not affected. Any others may arrive later, out of order or twice.",
         listed(&missing, NODES_MAX)
     );
     Trouble { topic: topic.to_owned(), ..Trouble::of_nodes(Kind::HomeIncomplete, missing, text) }

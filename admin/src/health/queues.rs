@@ -254,7 +254,7 @@ fn sentences(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String
         }
         Kind::Blocked => blocked(sum, &on),
         Kind::NoConsumer => format!("{waiting}, where no consumer is connected."),
-        Kind::NoChannel => format!("{waiting}, because no consumer has created a channel there."),
+        Kind::NoChannel => format!("{waiting}, where the topic has no channel yet."),
         Kind::NotAsking => format!("{waiting}, where no consumer is ready for messages (RDY 0)."),
         Kind::Stuck => {
             format!("{waiting}. Consumers have finished none for {}.", lasted(sum.standstill))

@@ -13,7 +13,7 @@ const CONNECTIONS_MAX: usize = 100;
 
 const COUNTS: [Column; 4] = [
     number("In flight").means("messages delivered to it and not yet acknowledged"),
-    number("Ready").means("how many messages it accepts at a time (its RDY count)"),
+    number("Max in flight").means("how many messages it accepts at a time (its RDY count)"),
     number("Finished").means("messages that it has acknowledged"),
     number("Requeued"),
 ];

@@ -110,8 +110,9 @@ fn delete(to: &str, name: &str) -> Markup {
     Question {
         to,
         fields: &[("action", "delete")],
-        label: "Delete the queue",
-        of: name,
+        // The worst trouble is on every page, also on those of other queues.
+        label: &format!("Delete {name}"),
+        of: "on every node",
         consequence: &format!(
             "Deletes {name} with all its messages on every node. This cannot be undone."
         ),

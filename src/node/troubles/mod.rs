@@ -86,7 +86,7 @@ fn replication_trouble(registry: &Registry) -> Option<String> {
             "The link to the node that delivers the messages may be down".to_owned()
         }
         Shortage::Failover => {
-            "Their node is down, and another one is about to take them over".to_owned()
+            "They came from another node that is now down, and are about to fail over".to_owned()
         }
         Shortage::RepairIn(time) => format!(
             "A node with replicas is down, and another node will take its place in {} \

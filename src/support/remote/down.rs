@@ -33,8 +33,8 @@ pub const REPLAYS_LATER: &str =
 
 /// The consequence for a request about messages. Replicas have answered for the node, and a second
 /// replay would deliver their messages twice.
-pub const MESSAGES_LEFT_OUT: &str =
-    "and was left out; repeat this when it is back, unless the topic has replicas";
+pub const MESSAGES_LEFT_OUT: &str = "and was left out; other nodes answer for its replicated \
+    messages, but for any others, repeat this when it is back";
 
 /// The consequence for all other requests.
 pub const LEFT_OUT: &str = "and was left out; repeat this when it is back";

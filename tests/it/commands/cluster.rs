@@ -218,6 +218,7 @@ fn some_dead_letters_are_returned_or_dropped_and_the_others_stay() {
     assert_says(node, "dead drop -yes -contains= t c", 2, "is empty");
     assert_says(node, "dead drop -yes -contains gone t c", 0, "dropped: 1 dead letter");
     assert_says(node, "dead list -reason other t c", 0, "no such dead letters");
+    assert_says(node, "dead list -reason other t c", 0, "-reason takes max_attempts");
     let node = &mut cluster.nodes[1];
     node.restart();
     let left = node.get("/dead?topic=t&channel=c").json();
