@@ -140,7 +140,7 @@ def test_the_worst_channel_and_the_slowest_consumer_come_first(site, browser):
     wait(lambda: not any(queue.get("growth") for queue in site.queues()), "the rates are steady")
     browser.wait(lambda: browser.row("orders/audit")["Empty in"] == "never", "shows the steady rates")
     audit = browser.row("orders/audit")
-    assert [audit[name] for name in ("Channel", "Waiting", "Finished per second", "Empty in")] == [
+    assert [audit[name] for name in ("Channel", "Waiting", "Finished/s", "Empty in")] == [
         "orders/audit no consumer", str(10 * count), "0", "never"]
     assert re.fullmatch(r"(\d+ min )?\d+ s", audit["Oldest"])
     browser.press("Dead letters")

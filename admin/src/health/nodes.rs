@@ -393,11 +393,10 @@ fn absence(
     if unfinished > only_here {
         let which = if only_here > 0 { "Its other" } else { "Its" };
         let messages = counted_have(unfinished - only_here, "message");
-        let place = match has_failed_alone {
-            true => " on other nodes.",
-            false => ", but perhaps only on nodes that are not running either. Keep its disk.",
-        };
-        text += &format!(" {which} {messages} replicas{place}");
+        text += &format!(" {which} {messages} replicas on other nodes.");
+        if !has_failed_alone {
+            text += " But those nodes may be down too, so keep its disk.";
+        }
     }
     Trouble { messages: only_here, ..Trouble::of_nodes(kind, vec![name.clone()], text) }
 }

@@ -164,7 +164,7 @@ fn the_messages_of_a_dead_node_are_not_called_safe_while_another_node_is_missing
         ..Report::default()
     };
     let found = health(&[node("a", report), silent("c", true)]);
-    assert!(found.troubles[0].text.ends_with("not running either. Keep its disk."), "{found:?}");
+    assert!(found.troubles[0].text.ends_with("down too, so keep its disk."), "{found:?}");
     assert!(found.survives.ends_with("only on nodes that are not running."), "{found:?}");
     assert!(found.nodes[1].cost_of_forgetting().starts_with("The replicas of 4 messages may"));
 }

@@ -13,8 +13,8 @@ use crate::words::{count, lasted, rate};
 /// The metrics of [`flow`].
 pub(super) const FLOW: [Column; 4] = [
     number("Oldest").means("age of the oldest waiting message"),
-    number("Published per second").means("messages received, averaged over the last ten seconds"),
-    number("Finished per second").means(
+    number("Published/s").means("messages received, averaged over the last ten seconds"),
+    number("Finished/s").means(
         "messages finished by consumers, averaged over the last ten \
         seconds",
     ),

@@ -23,7 +23,7 @@ const DISK_FULL: &str = "The disk is full, so publishes are refused.";
 const DISK_SLOW: &str = "The disk is slow, so clients have to wait.";
 const LIMIT_REACHED: &str = "The node has reached -max-disk-bytes, so publishes are refused.";
 const TOO_FEW_NODES: &str =
-    "Publishes are refused, because too few nodes are reachable for -safety or -min-replicas.";
+    "Publishes are refused, because too few nodes are reachable to store the replicas.";
 const ALL_DRAINING: &str = "All nodes are draining, so publishes are refused.";
 
 fn wrong_key(caller: std::net::IpAddr) -> String {

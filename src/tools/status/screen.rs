@@ -89,7 +89,7 @@ fn verdict(cluster: &ClusterDocument) -> String {
     match (down, others) {
         (0, 0) if cluster.is_well => format!("{size}, all well."),
         (0, 0) if cluster.disagreements.is_empty() => {
-            format!("{size}, all running. The problems above need attention.")
+            format!("{size}, and the problems above need attention.")
         }
         (0, 0) => format!("{size}, which disagree about each other."),
         (_, 0) => format!("{size}, of which {are_down}."),
