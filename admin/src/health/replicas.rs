@@ -49,11 +49,11 @@ pub(super) fn judge(heard: &[SurveyedNode]) -> Vec<Trouble> {
     let troubles = differences.into_iter().map(|(difference, topics)| {
         let Difference { nodes, factor, highest } = difference;
         let text = format!(
-            "{}: The replication factor of {} ({}) is {factor} there, but {highest} on other \
-             nodes.",
+            "{}: Messages of {} ({}) get only {} there, but {highest} replicas on other nodes.",
             listed(&nodes, NAMES_MAX),
             counted(topics.len(), "topic"),
-            listed(&topics, NAMES_MAX)
+            listed(&topics, NAMES_MAX),
+            counted(u64::from(factor), "replica")
         );
         Trouble::of_nodes(Kind::ReplicasDiffer, nodes, text)
     });

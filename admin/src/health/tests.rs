@@ -300,7 +300,8 @@ fn nodes_are_named_whose_factor_for_a_common_topic_is_lower() {
         with_factor("other topics", Some(1), &["v"]),
         with_factor("stock nsqd", None, &["t"]),
     ];
-    let text = "b: The replication factor of 2 topics (t and u) is 1 there, but 2 on other nodes.";
+    let text = "b: Messages of 2 topics (t and u) get only 1 replica there, but 2 replicas on \
+        other nodes.";
     assert_eq!(texts(&heard), [text]);
 }
 
