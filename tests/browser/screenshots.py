@@ -18,7 +18,7 @@ from pathlib import Path
 
 from chromium import Browser
 from cluster import PORTS, Cluster, Consumer
-from harness.wire import MESSAGE
+from harness.wire import MESSAGE, request
 
 IMAGES = Path(__file__).parents[2] / "docs/images"
 HOSTS = {f"queue-{number}": f"127.0.0.1{number}" for number in range(1, 5)}
@@ -30,9 +30,9 @@ PICTURES = [
 
 SIMULATIONS = [
     # File, command that writes a page, size of the window, the moment in milliseconds, whether to zoom in on it.
-    ("split-brain", "run split-brain --html page.html", (1400, 1060), 25_000, False),
+    ("split-brain", "run split-brain --html page.html", (1400, 1040), 25_000, False),
     ("split-brain-messages", "run split-brain --html page.html", (1400, 830), 15_000, True),
-    ("hundred", "run hundred --html page.html", (1400, 1080), 30_000, False),
+    ("hundred", "run hundred --html page.html", (1400, 1034), 30_000, False),
     ("what-if", "what-if --nodes 5 --zones a,b --safety machine --gateway --topic orders=500 "
      "--outage lose-zone-b --html .", (1400, 1300), 25_000, False),
 ]
@@ -104,7 +104,9 @@ def trade(nodes):
             owed[topic] -= count
             if count:
                 node = nodes[int(now / STEP_SECONDS + index) % len(nodes)]
-                node.publish(topic, *(f'{{"number": {number}}}' for number in range(count)))
+                body = "\n".join(f'{{"number": {number}}}' for number in range(count))
+                # `Node.publish` checks that the node runs, which only its parent process can do.
+                request(node.address("http"), "POST", f"/mpub?topic={topic}", body.encode())
         time.sleep(STEP_SECONDS)
 
 
@@ -153,7 +155,8 @@ def main():
         browser.driver.switch_to.new_window("window")
         windows.append(browser.driver.current_window_handle)
         browser.look(size, scheme)
-        browser.open(nodes[0], path)
+        # The browser resolves no names.
+        browser.driver.get(f"http://{HOSTS[nodes[0].host]}:{PORTS['http']}/admin{path}")
     time.sleep(BUSY_SECONDS)
     for window, picture in zip(windows, PICTURES, strict=False):
         browser.driver.switch_to.window(window)
