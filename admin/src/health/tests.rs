@@ -74,7 +74,7 @@ fn each_trouble_of_a_queue_names_its_cause() {
             Queue { dead: 1_500, oldest: 86_400, ..late() },
             "1,500 dead letters. The oldest is from yesterday 08:00",
         ),
-        (Queue { channel: String::new(), ..late() }, "no consumer has created a channel"),
+        (Queue { channel: String::new(), ..late() }, "the topic has no channel yet"),
     ] {
         let found = health(&[with("a", queue)]);
         assert!(!found.is_well && found.troubles[0].text.contains(text), "{text}: {found:?}");

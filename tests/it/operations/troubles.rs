@@ -197,7 +197,7 @@ fn a_node_with_fewer_replicas_than_the_others_is_named() {
     let forgotten = Nsqd::start(&[&format!("-gossip-seed-address={}", first.gossip())]);
     first.create_channel("t", "c");
     forgotten.create_channel("t", "c");
-    named(first, "replicas_differ", &[&format!("{}: The replication factor", forgotten.http())]);
+    named(first, "replicas_differ", &[&format!("{}: Messages of 1 topic", forgotten.http())]);
 }
 
 #[test]
