@@ -68,7 +68,7 @@ impl FactorSource {
 }
 
 /// The versions that record in the cluster's settings when they create a deleted channel again.
-const RECORDING_VERSIONS: [&str; 2] = ["1.3.0+grapevine.0.3.0", VERSION];
+const RECORDING_VERSIONS: [&str; 3] = ["1.3.0+grapevine.0.3.0", "1.3.0+grapevine.0.4.0", VERSION];
 
 impl Registry {
     /// Reads the settings of the cluster, under the replicator's lock.

@@ -71,7 +71,7 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     text + "\n"
 }
 
-/// `Grapevine 0.4.0` or `NSQ 1.3.0`. A node's version begins with that of NSQ, for its clients.
+/// `Grapevine 0.5.0` or `NSQ 1.3.0`. A node's version begins with that of NSQ, for its clients.
 fn product(version: &str) -> String {
     match version.split_once("+grapevine.") {
         Some((_, own)) => format!("Grapevine {own}"),
