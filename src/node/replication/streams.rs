@@ -86,6 +86,13 @@ async fn run_stream(registry: Arc<Registry>, mut stream: Stream, is_opener: bool
     });
     if let Err(error) = ended.await {
         debug!(%node, %error, "replication stream ended");
+        // A write fails with `BrokenPipe` after a close, and with `ConnectionReset` after a reset.
+        if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe) {
+            let mut state = registry.replication().lock();
+            if state.streams.is_current(node, number) {
+                state.core.note_closed_by(node);
+            }
+        }
     }
     stream_closed(&registry, node, number);
 }

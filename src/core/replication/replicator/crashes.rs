@@ -4,6 +4,10 @@
 //! A stream that ends without notice is the first sign. Gossip then checks the node at once, and
 //! reports a crash if its port refuses connections.
 //!
+//! A firewall with REJECT refuses connections too. Its failover costs only duplicates. But a node
+//! behind it must not take itself for the last one, so that needs more proof: the other machine
+//! has closed the stream in order. A firewall resets a stream, or lets it time out.
+//!
 //! A node that crashes again and again may be back before each check, and gone before consumers
 //! have found it. Its chapters fail over as soon as its stream ends.
 
@@ -40,6 +44,8 @@ struct Process {
     lost_at: Option<Moment>,
     /// Whether its port has refused connections since.
     has_crashed: bool,
+    /// Whether its machine has closed that stream in order.
+    has_closed: bool,
 }
 
 impl Crashes {
@@ -49,13 +55,21 @@ impl Crashes {
             Some(last) if last.epoch >= epoch => {
                 last.lost_at = None;
                 last.has_crashed = false;
+                last.has_closed = false;
                 return;
             }
             Some(last) if now.since(last.started) < STABLE_AFTER => last.crashes + 1,
             Some(_) => 1,
             None => 0,
         };
-        let process = Process { epoch, started: now, crashes, lost_at: None, has_crashed: false };
+        let process = Process {
+            epoch,
+            started: now,
+            crashes,
+            lost_at: None,
+            has_crashed: false,
+            has_closed: false,
+        };
         self.0.insert(node, process);
     }
 
@@ -68,6 +82,12 @@ impl Crashes {
     pub(super) fn note_stream_lost(&mut self, now: Moment, node: NodeId) {
         if let Some(process) = self.0.get_mut(&node) {
             process.lost_at = Some(now);
+        }
+    }
+
+    fn note_closed(&mut self, node: NodeId) {
+        if let Some(process) = self.0.get_mut(&node) {
+            process.has_closed = true;
         }
     }
 
@@ -90,9 +110,9 @@ impl Crashes {
         self.0.iter().filter(|(_, process)| is_watched(process)).map(|(&node, _)| node).collect()
     }
 
-    /// Whether a process of this node was seen, and has neither stopped nor crashed since.
+    /// Whether a process of this node was seen, and nothing proves that it has ended since.
     fn may_run(&self, node: NodeId) -> bool {
-        self.0.get(&node).is_some_and(|process| !process.has_crashed)
+        self.0.get(&node).is_some_and(|process| !(process.has_crashed && process.has_closed))
     }
 
     /// Drops the nodes for which `is_kept` is false.
@@ -127,11 +147,39 @@ impl Replicator {
         self.liveness.gone_nodes().filter(|node| may_run(*node) && self.expects(*node)).count()
     }
 
+    /// Notes that the machine of `node` has closed their stream in order.
+    pub fn note_closed_by(&mut self, node: NodeId) {
+        self.liveness.crashes_mut().note_closed(node);
+    }
+
     pub(super) fn crashed(&mut self, now: Moment, node: NodeId) {
         let is_new_crash = self.liveness.crashes_mut().note_refusal(node);
         if is_new_crash {
             self.active.insert_all();
             self.next_round = now;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_has_ended_only_if_its_stream_was_closed_and_its_port_refuses() {
+        let node = NodeId(1);
+        let now = Moment::default();
+        let mut crashes = Crashes::default();
+        crashes.note_running(now, node, 1);
+        crashes.note_closed(node);
+        crashes.note_stream_lost(now, node);
+        assert!(crashes.may_run(node), "a running process can close a stream");
+        crashes.note_refusal(node);
+        assert!(!crashes.may_run(node));
+
+        crashes.note_running(now, node, 1);
+        crashes.note_stream_lost(now, node);
+        crashes.note_refusal(node);
+        assert!(crashes.may_run(node), "a firewall can refuse connections");
     }
 }

@@ -1,7 +1,7 @@
 //! Connections between nodes that fall silent, while both ends take them for open.
 
 use super::{Node, in_own_network, ip, wait_for_members};
-use crate::support::{RawClient, eventually, post};
+use crate::support::{RawClient, eventually, get, post};
 
 #[test]
 #[ignore = "needs user and network namespaces, with unshare, nsenter, ip and nft"]
@@ -51,4 +51,42 @@ fn lose_gateway() {
     assert_eq!(nodes[0].consumer().take(), "held");
     // Missing heartbeats would have ended the leg too, but only after a minute.
     eventually("gossip was the cause", || nodes[0].log().contains("its gateway's node is down"));
+}
+
+#[test]
+#[ignore = "needs user and network namespaces, with unshare, nsenter, ip and nft"]
+fn a_gateway_behind_a_firewall_that_rejects_is_not_ready() {
+    in_own_network(a_gateway_behind_a_firewall_that_rejects_is_not_ready, reject_third_node);
+}
+
+fn reject_third_node() {
+    let nodes = [1, 2, 3].map(|number| {
+        let address = format!("-broadcast-address=10.77.0.{number}");
+        Node::start_with(number, &["-safety=machine", "-gateway", &address])
+    });
+    let probe = || get("10.78.3.2:4156", "/health/ready").expect("an answer").status;
+    let streams = |event: &str| nodes[2].log().matches(event).count();
+    for rejection in ["reject", "reject with tcp reset"] {
+        wait_for_members(&nodes, 3);
+        eventually("the third node has both streams", || {
+            streams("replication stream open") >= streams("replication stream lost") + 2
+                && post(&nodes[2].http(), "/pub?topic=t", b"x").is_ok_and(|it| it.status == 200)
+        });
+        assert_eq!(probe(), 200);
+
+        for (node, from) in nodes.iter().zip(["10.77.0.3", "10.77.0.3", "10.77.0.0/24"]) {
+            node.run(&format!(
+                "nft add table ip cut ; \
+                 add chain ip cut in {{ type filter hook input priority 0 ; }} ; \
+                 add rule ip cut in tcp flags rst accept ; \
+                 add rule ip cut in iifname eth0 ip saddr {from} ip protocol tcp {rejection} ; \
+                 add rule ip cut in iifname eth0 ip saddr {from} ip protocol udp drop"
+            ));
+        }
+        wait_for_members(&nodes[2..], 1);
+        eventually("clients go elsewhere", || probe() == 503);
+        for node in &nodes {
+            node.run("nft delete table ip cut");
+        }
+    }
 }
