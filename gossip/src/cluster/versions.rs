@@ -1,4 +1,4 @@
-//! Refuses nodes that are older than the previous release.
+//! Refuses nodes that are older than release 0.3.0.
 //!
 //! Such a node takes part in a join, which has a [lower version](crate::envelope::JOIN_VERSION),
 //! and so this node gets its record. From then on all that it sends is dropped, and it is soon down

@@ -197,7 +197,7 @@ pub(crate) const REVISION: u32 = ABSENCES_REVISION;
 /// The first revision in which nodes tell each other for how long others have been away.
 pub(crate) const ABSENCES_REVISION: u32 = 9;
 
-/// The revision of the previous release, 0.3.0. A node with a lower one is refused.
+/// The revision of release 0.3.0. A node with a lower one is refused.
 pub(crate) const REVISION_MIN: u32 = 8;
 
 /// Most entries of the table of known nodes, or of absences, in one frame.
@@ -346,7 +346,7 @@ pub enum FrameError {
     /// The frame is not valid after the previous one.
     #[error("out of sequence")]
     OutOfSequence,
-    /// The sender is older than the previous release.
+    /// The sender is older than release 0.3.0.
     #[error("the node is older than release 0.3.0")]
     OldRevision,
 }

@@ -7,7 +7,7 @@ use grapevine_net::sockets::host_port;
 
 use crate::node::Node;
 
-const PREVIOUS_RELEASE: &str = "1.3.0+grapevine.0.3.0";
+const OLDER_RELEASE: &str = "1.3.0+grapevine.0.3.0";
 
 /// Most nodes that a sentence names.
 const NAMED_MAX: usize = 5;
@@ -27,13 +27,13 @@ pub(crate) fn why_unreadable(node: &Node, policies: &Policies) -> Option<String>
     })
 }
 
-/// The HTTP addresses of the nodes of the previous release, whether they run or not.
+/// The HTTP addresses of the nodes of release 0.3.0, whether they run or not.
 fn older_nodes(node: &Node) -> Vec<String> {
     let registry = &node.registry;
     let mut members = registry.cluster().handle().members();
     members.retain(|member| member.stores_messages());
     let producers = members.iter().filter_map(|member| Some(&member.record.as_ref()?.producer));
-    let older = producers.filter(|producer| producer.version == PREVIOUS_RELEASE);
+    let older = producers.filter(|producer| producer.version == OLDER_RELEASE);
     let mut names =
         Vec::from_iter(older.map(|it| host_port(&it.broadcast_address, it.http_port.into())));
 
@@ -42,7 +42,7 @@ fn older_nodes(node: &Node) -> Vec<String> {
     absent.retain(|absent| members.iter().all(|member| member.node != absent.node));
     for absent in absent {
         if let Some((name, version)) = node.peer_reports.stops().name_and_version(absent.node)
-            && (version.is_empty() || version == PREVIOUS_RELEASE)
+            && (version.is_empty() || version == OLDER_RELEASE)
         {
             names.push(name);
         }
