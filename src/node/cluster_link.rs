@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use grapevine_gossip::{Handle, LookupView};
 use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::Queue;
 use tracing::warn;
 
 use self::lookupd::{Lookupds, Registrations};
@@ -20,18 +21,38 @@ use self::lookupd::{Lookupds, Registrations};
 pub struct ClusterLink {
     handle: Handle,
     lookupds: Option<Arc<Lookupds>>,
+    name_listener: Option<NameListener>,
     started: tokio::time::Instant,
 }
+
+/// Hears of the names that are deleted at a lookup port.
+type NameListener = Arc<dyn Fn(&Queue) + Send + Sync>;
 
 impl ClusterLink {
     /// A link over a running agent.
     pub fn new(handle: Handle) -> Self {
-        Self { handle, lookupds: None, started: tokio::time::Instant::now() }
+        Self { handle, lookupds: None, name_listener: None, started: tokio::time::Instant::now() }
     }
 
     /// Adds stock nsqlookupds that get the same registrations.
     pub fn with_lookupds(self, lookupds: Arc<Lookupds>) -> Self {
         Self { lookupds: Some(lookupds), ..self }
+    }
+
+    /// Has `listener` called for each name that is deleted at a lookup port.
+    pub(crate) fn with_name_listener(
+        self,
+        listener: impl Fn(&Queue) + Send + Sync + 'static,
+    ) -> Self {
+        Self { name_listener: Some(Arc::new(listener)), ..self }
+    }
+
+    fn name_deleted(&self, topic: &str, channel: Option<&str>) {
+        if let Some(listener) = &self.name_listener
+            && let Some(queue) = Queue::parse(topic, channel)
+        {
+            listener(&queue);
+        }
     }
 
     /// The handle of the gossip agent.

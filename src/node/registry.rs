@@ -147,7 +147,7 @@ impl Registry {
             holds_compaction_until: Mutex::default(),
             events: broadcast::Sender::new(Event::KEPT_MAX),
             timer_task: Arc::default(),
-            cluster,
+            cluster: cluster.with_name_listener(settings::end_creations(Weak::clone(this))),
             sync_wanted: Notify::new(),
             options,
         })

@@ -371,9 +371,9 @@ impl BrokerPlan {
         self.cluster_requests > 0.0 || self.has_weeks()
     }
 
-    /// Whether operators make any requests to the whole cluster, so that nodes exchange settings.
+    /// Whether operators or gateways change the cluster's settings, so that nodes exchange them.
     pub(crate) const fn exchanges_settings(&self) -> bool {
-        self.has_cluster_settings() || self.replays.has_retention()
+        self.has_cluster_settings() || self.replays.has_retention() || self.gateway
     }
 
     pub(crate) const fn has_weeks(&self) -> bool {

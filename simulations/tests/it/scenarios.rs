@@ -213,12 +213,15 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (50, "a node is killed three times while it leaves", |s| {
         s.had("life crashed") == 3 && s.broker_metric("acknowledged") > 100
     }),
+    (51, "both sides publish", |s| {
+        s.began("partition") == 1 && s.broker_metric("acknowledged") > 50
+    }),
 ];
 
 #[test]
 fn the_cases_are_numbered_and_each_says_what_it_is() {
     let files = files();
-    assert_eq!(files.len(), 50);
+    assert_eq!(files.len(), 51);
     for (index, (name, text)) in files.iter().enumerate() {
         assert!(name.starts_with(&format!("{:02}-", index + 1)), "{name}");
         let scenario = Scenario::parse(text, name).unwrap_or_else(|error| panic!("{error}"));

@@ -199,8 +199,8 @@ pub trait Host {
     /// Saves channels that a topic has created for a chapter, and tells the cluster.
     fn channels_created(&self, topic: &Arc<Self::Topic>, channels: &[ChannelName]);
 
-    /// Creates a channel as a client would, unless it exists.
-    fn create_channel(&self, topic: &Arc<Self::Topic>, channel: &ChannelName);
+    /// Creates the missing ones of these channels together, so that each gets the topic's backlog.
+    fn create_channels(&self, topic: &Arc<Self::Topic>, channels: &[ChannelName]);
 
     /// Saves that a topic has deleted a channel, tells the cluster, and closes its consumers.
     fn channel_deleted(&self, topic: &Arc<Self::Topic>, channel: &ChannelName, deleted: Deleted);

@@ -6,6 +6,7 @@
 //!
 //! [`ClusterSettings`]: grapevine_replication::ClusterSettings
 
+mod creations;
 mod cutoff;
 mod dropped;
 mod drops;
@@ -232,9 +233,15 @@ impl<H: Host> Executor<'_, H> {
             }
         }
         learned.sort_by_key(|it| it.entry.at());
+        let new_channels = creations::channels_by_topic(learned.iter().map(|it| &it.subject));
         for it @ Learned { subject, entry, .. } in &learned {
             if !self.concerns_me(it) {
                 self.keep_queues(subject);
+                continue;
+            }
+            if let Subject::Queue(queue, Aspect::Creation) = subject {
+                let others = new_channels.get(queue.topic()).map_or(&[][..], Vec::as_slice);
+                self.follow_creation(queue, others);
                 continue;
             }
             let cutoff = Cutoff::of(entry).map(|cutoff| cutoff.learned_at(self.wall_ms()));
@@ -253,7 +260,8 @@ impl<H: Host> Executor<'_, H> {
     /// change that is made once is only for the nodes that were members at the time.
     fn concerns_me(self, Learned { subject, entry, ends_pause }: &Learned) -> bool {
         let is_made_once = match subject {
-            Subject::Queue(_, Aspect::Creation | Aspect::Emptying | Aspect::Deletion) => true,
+            Subject::Queue(_, Aspect::Emptying | Aspect::Deletion) => true,
+            Subject::Queue(_, Aspect::Creation) => mutant!(NewMemberIgnoresCreations),
             Subject::Queue(_, Aspect::Pause) => *entry.value() == Value::Resumed && !ends_pause,
             Subject::Queue(..) | Subject::Policies => false,
         };
@@ -293,7 +301,7 @@ impl<H: Host> Executor<'_, H> {
             Aspect::Pause => self.follow_pause(queue),
             Aspect::NodePause if self.has_home(queue.topic()) => self.follow_pause(queue),
             Aspect::NodePause | Aspect::Recreation => {}
-            Aspect::Creation => self.follow_creation(queue),
+            Aspect::Creation => self.follow_creation(queue, &[]),
             Aspect::Emptying => self.follow_emptying(queue, cutoff()),
             Aspect::Deletion => self.follow_deletion(queue, cutoff()),
             Aspect::NodeDeletion => self.keep_delivered_topic(queue.topic()),
@@ -304,16 +312,6 @@ impl<H: Host> Executor<'_, H> {
                     self.topic_created(&topic);
                 }
             }
-        }
-    }
-
-    fn follow_creation(self, queue: &Queue) {
-        if self.host().replicator().settings().is_created(queue)
-            && let Some(channel) = queue.channel()
-            && let Some(topic) = self.host().topic_after_creation(queue.topic())
-        {
-            self.host().create_channel(&topic, channel);
-            self.save_topic(&topic);
         }
     }
 

@@ -259,6 +259,10 @@ mutants! {
         "a drain gives the chapters of an ordered topic without replicas to different nodes",
     C42 DrainOverlooksMixedChapters Handovers
         "a drain does not wait for the retained messages of a chapter that has unfinished ones",
+    C43 NewMemberIgnoresCreations Settings
+        "a node does not create the channels that the cluster made before it joined",
+    C44 GatewayKeepsChannelsLocal Settings
+        "a subscription at a gateway makes its channel only at the nodes that it reaches",
 
     K01 PauseKeepsLogOpen Parts
         "a pause does not end the open chapter",

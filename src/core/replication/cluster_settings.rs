@@ -26,7 +26,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_gossip::NodeId;
-use grapevine_protocol::TopicName;
+use grapevine_protocol::{ChannelName, TopicName};
 
 pub use self::comparison::{
     COMPARISON_BYTES_MAX, Compared, Comparison, ComparisonError, RemoteSettings,
@@ -191,6 +191,14 @@ impl ClusterSettings {
         self.get(&channel.subject(Aspect::Creation)).is_some_and(|entry| {
             *entry.value() == Value::Created && entry.at() > self.deleted_at(channel)
         })
+    }
+
+    /// The channels that each node with this topic must have.
+    pub fn created_channels(&self, topic: &TopicName) -> Vec<ChannelName> {
+        self.within(&Queue::new(topic.clone(), None))
+            .filter(|(queue, aspect, _)| *aspect == Aspect::Creation && self.is_created(queue))
+            .filter_map(|(queue, ..)| queue.channel().cloned())
+            .collect()
     }
 
     /// The time of the entry that has last deleted a queue or its topic in the cluster; 0: none.

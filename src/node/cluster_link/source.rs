@@ -76,10 +76,12 @@ impl LookupSource for ClusterLink {
     }
 
     fn delete_topic(&self, topic: &str) {
+        self.name_deleted(topic, None);
         self.handle().write(|own| own.delete_registrations(topic, None));
     }
 
     fn delete_channel(&self, topic: &TopicName, channel: &ChannelName) -> bool {
+        self.name_deleted(topic, Some(channel));
         self.handle().delete_channel_registrations(topic, channel)
     }
 

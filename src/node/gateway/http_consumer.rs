@@ -102,6 +102,7 @@ impl HttpConsumers {
             return Ok(http_consumer);
         }
         topic.channels().create_for_client(channel).await;
+        topic.channels().share(channel).await;
         let names = (topic.name().clone(), channel.clone());
         let mut open = self.open.lock();
         if let Some(http_consumer) =

@@ -107,6 +107,9 @@ impl Legs {
         let mut legs = Self::new(Reach::Cluster, gateway, client, secret, topic, channel);
         legs.take_event(Event::Listed(gateway.directory.watch(&legs.topic)));
         legs.subscribed().await?;
+        if legs.legs.is_empty() {
+            gateway.record_channel(&legs.topic, &legs.channel);
+        }
         legs.take_turn();
         Ok(legs)
     }

@@ -52,8 +52,11 @@ use grapevine_auth::Secret;
 use grapevine_client::{ClientError, Dialer, Terms, Wire};
 use grapevine_clock::Clock;
 use grapevine_config::{Options, TlsRequired};
+use grapevine_executor::Request;
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{AddressHints, Credentials, HttpClient, Limits, Members};
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::Queue;
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -271,6 +274,21 @@ impl Gateway {
             behind: None,
         };
         tasks.spawn(listener::serve(listener, port, self.handles(), self.stop.subscribe()));
+    }
+
+    /// Records a consumer's channel for the cluster, when no node of its topic has answered. Usually
+    /// these nodes do that.
+    fn record_channel(&self, topic: &TopicName, channel: &ChannelName) {
+        let queue = Queue::new(topic.clone(), Some(channel.clone()));
+        let Some(registry) = self.registry().cloned() else { return };
+        if !registry.executor().is_unshared(&queue) {
+            return;
+        }
+        // The client does not wait, because the own disk may be the reason for the silence.
+        task::spawn(async move {
+            // This is refused only while the node stops, and the client then subscribes elsewhere.
+            let _ = registry.with_settings(move |it| it.request(&queue, Request::Create)).await;
+        });
     }
 
     /// Takes no more clients and messages, and waits until the clients have answered those that

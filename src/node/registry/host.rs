@@ -198,8 +198,8 @@ impl Host for Registry {
         topic.channels().announce_created(channels);
     }
 
-    fn create_channel(&self, topic: &Arc<Topic>, channel: &ChannelName) {
-        topic.channels().create(channel);
+    fn create_channels(&self, topic: &Arc<Topic>, channels: &[ChannelName]) {
+        topic.channels().create_together(channels.to_vec());
     }
 
     fn channel_deleted(&self, topic: &Arc<Topic>, channel: &ChannelName, deleted: Deleted) {

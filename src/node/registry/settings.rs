@@ -1,7 +1,7 @@
 //! What topics need from the settings of the cluster: the policies in force, the replication
 //! factors, and a wait for the settings after a start.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -12,7 +12,7 @@ use grapevine_executor::{Executor, Host as _};
 use grapevine_net::task;
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
-use grapevine_replication::{ClusterSettings, Entry, PolicyText, Subject};
+use grapevine_replication::{ClusterSettings, Entry, PolicyText, Queue, Subject};
 use grapevine_storage::SmallFile;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, watch};
@@ -70,6 +70,15 @@ impl FactorSource {
 /// The versions that record in the cluster's settings when they create a deleted channel again.
 const RECORDING_VERSIONS: [&str; 3] = ["1.3.0+grapevine.0.3.0", "1.3.0+grapevine.0.4.0", VERSION];
 
+/// Ends the cluster's creations with their names, or new topics would still get these channels.
+pub(super) fn end_creations(registry: Weak<Registry>) -> impl Fn(&Queue) + Send + Sync {
+    move |queue| {
+        if let Some(registry) = registry.upgrade() {
+            registry.executor().end_creations(queue);
+        }
+    }
+}
+
 impl Registry {
     /// Reads the settings of the cluster, under the replicator's lock.
     pub(crate) fn read_settings<R>(&self, read: impl FnOnce(&ClusterSettings) -> R) -> R {
@@ -96,7 +105,7 @@ impl Registry {
         let known = self.cluster.channels_for_new_topic(topic);
         let known = known.iter().flat_map(ChannelName::new).collect();
         let view = self.cluster.view();
-        self.executor().without_deleted(topic, known, |it| {
+        self.executor().channels_of_cluster(topic, known, |it| {
             view.is_only_at_versions(topic, it, &RECORDING_VERSIONS)
         })
     }

@@ -45,7 +45,11 @@ impl<'a> Channels<'a> {
 
     /// Creates the channel if it does not exist, and announces it to the cluster.
     pub(crate) fn create(self, channel: &ChannelName) {
-        let mut wanted = vec![channel.clone()];
+        self.create_together(vec![channel.clone()]);
+    }
+
+    /// Creates the missing ones of some channels, and announces them to the cluster.
+    pub(crate) fn create_together(self, mut wanted: Vec<ChannelName>) {
         if self.topic.core.takes_lack_of_channels() {
             wanted.extend(self.known());
         }
@@ -69,6 +73,21 @@ impl<'a> Channels<'a> {
         let channel = channel.clone();
         // After a panic the client finds no channel.
         let _ = task::blocking(move || topic.channels().create(&channel)).await;
+        self.topic.unlocked().await;
+    }
+
+    /// Has all nodes of the topic create a channel, because a consumer of the whole cluster uses it.
+    pub(crate) async fn share(self, channel: &ChannelName) {
+        let queue = Queue::new(self.topic.name.clone(), Some(channel.clone()));
+        if !self.topic.registry.executor().is_unshared(&queue) {
+            return;
+        }
+        let _one_at_a_time = self.topic.new_channel.lock().await;
+        let topic = Arc::clone(self.topic);
+        let channel = channel.clone();
+        // After a panic the next subscription tries again.
+        let _ =
+            task::blocking(move || topic.registry.executor().share_channel(&topic, &channel)).await;
         self.topic.unlocked().await;
     }
 

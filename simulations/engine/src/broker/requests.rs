@@ -59,6 +59,12 @@ pub(crate) struct RequestLedger {
     topics_created_at: BTreeMap<LocalTopic, u64>,
     /// The deletions of channels that each node has not learned yet: node, topic, channel.
     unlearned: BTreeSet<(usize, u32, u32)>,
+    /// When each channel was last deleted at a node's own port.
+    local_deletions: BTreeMap<(LocalTopic, u32), u64>,
+    /// The topics and channels that consumers have named at gateways.
+    at_gateways: BTreeSet<(u32, u32)>,
+    /// The nodes that have compared their settings with another one.
+    members: BTreeSet<usize>,
     factors: BTreeMap<u32, u8>,
     /// The topics that were deleted after their last factor was set.
     deleted_since_factor: BTreeSet<u32>,
@@ -96,6 +102,29 @@ impl RequestLedger {
                 message.outlived.insert(channel);
             }
         }
+    }
+
+    pub(crate) fn deleted_at_node(&mut self, topic: LocalTopic, channel: u32, at: u64) {
+        self.local_deletions.insert((topic, channel), at);
+    }
+
+    pub(crate) fn subscribed_at_gateway(&mut self, topic: u32, channel: u32) {
+        self.at_gateways.insert((topic, channel));
+    }
+
+    /// Whether anybody has ever made a channel for the whole cluster.
+    pub(crate) fn is_for_cluster(&self, topic: u32, channel: u32) -> bool {
+        self.at_gateways.contains(&(topic, channel))
+            || self.last(topic, Some(channel), &[Request::Create]).is_some()
+    }
+
+    pub(crate) fn joined(&mut self, node: usize) {
+        self.members.insert(node);
+    }
+
+    /// The number of nodes that have joined.
+    pub(crate) fn members(&self) -> usize {
+        self.members.len()
     }
 
     pub(crate) fn topic_created(&mut self, topic: LocalTopic, at: u64) {
@@ -160,15 +189,17 @@ impl RequestLedger {
     }
 
     /// Whether a node must have a channel, or must lack it, if that has no consumers. `None`: no
-    /// request says so, or a topic has been created since, with the channels that its node knew.
+    /// request says so, or a topic that was created after a deletion may have got the channel.
     pub(crate) fn must_have(&self, at: LocalTopic, channel: u32) -> Option<bool> {
         let last = self.last(at.topic, Some(channel), &[Request::Create, Request::Delete])?;
         let is_new = |topic: &LocalTopic| {
             self.topics_created_at.get(topic).is_some_and(|created| *created >= last.at)
         };
         let mut all = self.topics_created_at.keys().filter(|it| it.topic == at.topic);
+        let is_deleted_here =
+            self.local_deletions.get(&(at, channel)).is_some_and(|it| *it >= last.at);
         match last.request {
-            Request::Create if !is_new(&at) => Some(true),
+            Request::Create if !is_deleted_here => Some(true),
             Request::Delete if last.channel.is_some() && !all.any(is_new) => Some(false),
             _ => None,
         }

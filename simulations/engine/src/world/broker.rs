@@ -22,6 +22,7 @@ use crate::broker::{Brokers, KNOWN_AFTER, LocalTopic, NameChange, PUBLISH, names
 use crate::outcome::Violation;
 use crate::trace::What;
 
+mod creations;
 mod delivery;
 mod disk_space;
 mod disks;
@@ -322,7 +323,8 @@ impl World<'_> {
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(false) };
         let known = Vec::from_iter(channels_for(cluster, topic).into_iter().map(names::channel));
         let left = self.on_machine(b, index, |machine| {
-            Executor::new(machine).without_deleted(&names::topic(topic), known.clone(), |_| true)
+            Executor::new(machine)
+                .channels_of_cluster(&names::topic(topic), known.clone(), |_| true)
         });
         for channel in left.unwrap_or(known).iter().filter_map(|it| names::channel_number(it)) {
             self.create_channel(b, index, topic, channel);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use grapevine_broker::{ChannelStats, Now, Topic, Wakes};
 use grapevine_hooks::sometimes;
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::ChannelName;
 use grapevine_replication::{Aspect, Chapter, Entry, Queue};
 use grapevine_storage::{Disk, Reader};
 use tracing::{info, warn};
@@ -66,25 +66,6 @@ impl<H: Host> Executor<'_, H> {
         if self.host().replicator().settings().is_deleted(queue) {
             self.host().forget_name(queue);
         }
-    }
-
-    /// The `known` channels that a new topic begins with. A node that has missed a deletion
-    /// announces the channel until it has caught up, and that must not bring it back.
-    ///
-    /// `is_recorded` says whether all who announce a channel would have recorded its new creation
-    /// in the settings. A stock nsqd, a lookup port and a node of an earlier version do not.
-    pub fn without_deleted(
-        self,
-        topic: &TopicName,
-        mut known: Vec<ChannelName>,
-        is_recorded: impl Fn(&ChannelName) -> bool,
-    ) -> Vec<ChannelName> {
-        known.retain(|channel| {
-            let queue = Queue::new(topic.clone(), Some(channel.clone()));
-            let is_deleted = self.host().replicator().settings().is_deleted(&queue);
-            !is_deleted || !is_recorded(channel)
-        });
-        known
     }
 
     fn delete_queue(self, topic: &Arc<H::Topic>, queue: &Queue, cutoff: Cutoff) {

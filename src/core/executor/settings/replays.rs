@@ -102,7 +102,7 @@ impl<H: Host> Executor<'_, H> {
         self.host().with_topic(&topic, |core, now, _| core.begin_replay_wait(name, now));
         let subject = channel.subject(Aspect::Replay(requested_at));
         if recorded.replay.covers(self.state().me()) && self.was_member_at(&subject) {
-            self.host().create_channel(&topic, name);
+            self.host().create_channels(&topic, std::slice::from_ref(name));
             self.apply_replay(&topic, &recorded, Coverage::AllLogs);
         } else {
             // The request is not about this node's own messages, but it may have those of others.
@@ -154,7 +154,7 @@ impl<H: Host> Executor<'_, H> {
         }
         let is_missed = topic.stored().lock().awaits_replay(chapter.name(), recorded.mark);
         if is_missed {
-            self.host().create_channel(topic, &recorded.channel);
+            self.host().create_channels(topic, std::slice::from_ref(&recorded.channel));
             self.apply_replay(topic, recorded, Coverage::Chapter(chapter.name()));
         }
     }

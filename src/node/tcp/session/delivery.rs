@@ -96,6 +96,10 @@ impl Session {
         for _ in 0..SUBSCRIBE_ATTEMPTS_MAX {
             let found = registry.topic(&topic).await.map_err(ClientError::sub_failed)?;
             found.channels().create_for_client(&channel).await;
+            // A leg stands for a consumer of all nodes, or of a home, which is one queue for all.
+            if self.settings.rings {
+                Box::pin(found.channels().share(&channel)).await;
+            }
             result = found.channels().subscribe(&channel, self.consumer_settings());
             match result {
                 Err(SubscribeError::Exiting) => tokio::task::yield_now().await,

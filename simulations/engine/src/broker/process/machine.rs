@@ -70,7 +70,7 @@ impl Machine<'_> {
         full_for.zip(config).is_some_and(|(time, config)| time < config.hang_timeout())
     }
 
-    fn create_channels(&self, topic: &Arc<SimulatedTopic>, channels: &[ChannelName]) {
+    fn add_channels(&self, topic: &Arc<SimulatedTopic>, channels: &[ChannelName]) {
         let executor = Executor::new(self);
         let created = executor.change(topic, |core, now, wakes| {
             let created = core.create_channels(channels, now, wakes);
@@ -239,8 +239,8 @@ impl Host for Machine<'_> {
     fn create_known_channels(&self, topic: &Arc<SimulatedTopic>) {
         let known =
             Vec::from_iter((self.known_channels)(topic.number()).into_iter().map(names::channel));
-        let known = Executor::new(self).without_deleted(topic.name(), known, |_| true);
-        self.create_channels(topic, &known);
+        let known = Executor::new(self).channels_of_cluster(topic.name(), known, |_| true);
+        self.add_channels(topic, &known);
     }
 
     fn channels_created(&self, topic: &Arc<SimulatedTopic>, channels: &[ChannelName]) {
@@ -255,11 +255,11 @@ impl Host for Machine<'_> {
         process.name_changes.extend(changes);
     }
 
-    fn create_channel(&self, topic: &Arc<SimulatedTopic>, channel: &ChannelName) {
+    fn create_channels(&self, topic: &Arc<SimulatedTopic>, channels: &[ChannelName]) {
         if topic.takes_lack_of_channels() {
             self.create_known_channels(topic);
         }
-        self.create_channels(topic, std::slice::from_ref(channel));
+        self.add_channels(topic, channels);
     }
 
     fn channel_deleted(&self, topic: &Arc<SimulatedTopic>, channel: &ChannelName, _: Deleted) {

@@ -9,7 +9,7 @@ use crate::broker::clients::{Conn, Consumer, Link, Reply};
 use crate::broker::ledger::Answered;
 use crate::broker::observer::Received;
 use crate::broker::process::{Answer, Delivered, WaitingRequest};
-use crate::broker::{ANSWER, Brokers, POLL, PULL, Subscription, names};
+use crate::broker::{ANSWER, Brokers, LocalTopic, POLL, PULL, Subscription, names};
 use crate::world::{STANDSTILL, World};
 
 /// Longest time between two polls of `/lookup`. Real clients take a minute, but runs are short.
@@ -140,6 +140,9 @@ impl World<'_> {
             return Ok(None);
         }
         self.create_channel(b, index, topic, channel);
+        if state.leg.is_some() {
+            self.share_channel(b, LocalTopic { node: index, topic }, channel);
+        }
         let process = b.hosts[index].process.as_mut();
         let Some(conn) = process.and_then(|it| it.subscribe(topic, channel, rdy)) else {
             return Ok(None);

@@ -119,7 +119,13 @@ impl World<'_> {
         });
     }
 
-    fn delete_channel(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
+    pub(super) fn delete_channel(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        topic: u32,
+        channel: u32,
+    ) {
         let Some(process) =
             b.hosts[index].process.as_mut().filter(|it| it.channels(topic).contains(&channel))
         else {
@@ -136,6 +142,7 @@ impl World<'_> {
             machine.channel_deleted(topic, &name, deleted.expect("the topic has the channel"));
         });
         b.replica_ledger.deleted(index, &chapters, |it| it == channel);
+        b.requests.deleted_at_node(LocalTopic { node: index, topic }, channel, self.now);
         b.replica_ledger.deleted_in(&chapters, channel);
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use grapevine_executor::{EXCHANGE_PERIOD, Executor, Request, UPDATES_PERIOD};
 use grapevine_replication::{Compared, Comparison, Leaving, PolicyText, Queue, RemoteSettings};
 
+use super::creations::MissingChannels;
 use super::{BrokerEvent, Result};
 use crate::broker::requests::{QUIET_TOPIC, SKEW_NS_MAX};
 use crate::broker::{Brokers, CLUSTER_REQUEST, LocalTopic, NameChange, names};
@@ -17,7 +18,7 @@ use crate::oracle::violation;
 use crate::plan::Fault;
 use crate::world::{World, nanos, pause};
 
-/// When the first request is made. All nodes have joined by then.
+/// When the first request is made. Without a fault, all nodes have joined by then.
 pub(super) const FIRST_AT: Duration = Duration::from_secs(6);
 
 /// Time after the healing by which all nodes must follow all requests.
@@ -41,7 +42,13 @@ const REQUESTS: [(Request, bool); 11] = [
 /// Share of the requests that set a replication factor, and of those that set policies.
 const OTHER_SHARE: f64 = 0.05;
 
-fn queue(topic: u32, channel: Option<u32>) -> Queue {
+/// Share of the creations that are a subscription at a gateway.
+const SUBSCRIPTION_SHARE: f64 = 0.5;
+
+/// Share of the deletions of channels that go to a node's own port.
+const LOCAL_SHARE: f64 = 0.25;
+
+pub(super) fn queue(topic: u32, channel: Option<u32>) -> Queue {
     Queue::new(names::topic(topic), channel.map(names::channel))
 }
 
@@ -89,7 +96,19 @@ impl World<'_> {
         } else {
             let (request, is_channel) = REQUESTS[draw.pick(3, REQUESTS.len())];
             let channel = is_channel.then(|| draw.pick(4, b.plan.channels.max(1)) as u32);
-            self.make_request(b, LocalTopic { node: index, topic }, channel, request)?;
+            let at = LocalTopic { node: index, topic };
+            match (request, channel) {
+                (Request::Create, Some(channel)) if draw.chance(8, SUBSCRIPTION_SHARE) => {
+                    self.subscribe_briefly(b, at, channel)?;
+                }
+                (Request::Delete, Some(channel)) if draw.chance(8, LOCAL_SHARE) => {
+                    self.delete_channel(b, index, topic, channel);
+                }
+                // These are not meant for a node that has yet to join, so the operator waits.
+                (Request::Delete | Request::Empty | Request::Resume, _)
+                    if b.requests.members() < self.nodes.len() && self.nodes.len() > 1 => {}
+                _ => self.make_request(b, at, channel, request)?,
+            }
         }
         self.settings_applied(b, index)
     }
@@ -182,8 +201,11 @@ impl World<'_> {
             return Ok(());
         }
         self.on_machine(b, index, |machine| Executor::new(machine).note_membership());
+        b.requests.joined(index);
         let Some(theirs) = self.compare_tables(b, index, from) else { return Ok(()) };
+        let missing = MissingChannels::of(b, index);
         let has_changed = self.on_machine(b, index, |it| Executor::new(it).merge_settings(theirs));
+        missing.check_after_exchange(b, index)?;
         if matches!(has_changed, Some(Ok(_))) {
             b.replays.settings_sent(from, index, self.now);
         }
