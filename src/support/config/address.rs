@@ -1,7 +1,7 @@
 //! Addresses of listeners.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 /// The address of a listener: the value of `-tcp-address`, `-http-address` and similar flags.
@@ -90,6 +90,27 @@ pub fn is_host_port(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let bracketed = host.starts_with('[') && host.ends_with(']');
     port.parse::<u16>().is_ok() && !host.contains('/') && (bracketed || !host.contains(':'))
+}
+
+/// Whether `text` is a host name or an IP address, with nothing around it.
+pub(super) fn is_host(text: &str) -> bool {
+    is_name_or_ipv4(text) || is_ipv6(text)
+}
+
+/// Whether `text` is an IPv6 address without brackets. It may have a zone, as in `fe80::1%eth0`.
+pub(super) fn is_ipv6(text: &str) -> bool {
+    let (ip, zone) = text.split_once('%').unwrap_or((text, ""));
+    ip.parse::<Ipv6Addr>().is_ok() && zone.chars().all(is_in_names)
+}
+
+fn is_name_or_ipv4(text: &str) -> bool {
+    let is_port = text.parse::<u16>().is_ok();
+    !is_port && !text.is_empty() && !text.starts_with(['-', '.']) && text.chars().all(is_in_names)
+}
+
+/// DNS has no underscores in host names, but Docker's names have them.
+fn is_in_names(character: char) -> bool {
+    character.is_alphanumeric() || matches!(character, '-' | '.' | '_')
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
 
 use crate::flag_groups::in_order;
+use crate::gossip::flag_for_seeds;
 
 /// Defaults that depend on the machine, in words for texts that are read on other machines.
 const OF_THE_MACHINE: [(&str, &str); 2] =
@@ -221,7 +222,8 @@ impl FlagError {
     pub fn with_hint(&self, command: &Command) -> String {
         let flags = command.get_arguments().filter_map(|arg| Some(format!("-{}", arg.get_long()?)));
         let unknown = self.0.strip_prefix(UNDEFINED).unwrap_or_default();
-        let hint = super::did_you_mean(unknown, &Vec::from_iter(flags));
+        let meant = flag_for_seeds(command, unknown).unwrap_or(unknown);
+        let hint = super::did_you_mean(meant, &Vec::from_iter(flags));
         format!("{self}{hint}\nUsage: {}; -help lists the flags\n", command.get_name())
     }
 }

@@ -5,9 +5,15 @@ use std::str::FromStr;
 
 use grapevine_gossip::config::Profile;
 
-use super::address::is_host_port;
-use super::validate::{malformed, validate_network_only};
+use super::address::{is_host, is_host_port, is_ipv6};
+use super::validate::validate_network_only;
 use super::{Address, GivenFlags};
+
+/// The port of a seed that is given without one.
+const DEFAULT_PORT: u16 = 4162;
+
+/// What other programs call their seeds.
+const WORDS_FOR_SEEDS: [&str; 5] = ["seed", "seeds", "join", "peer", "peers"];
 
 /// The flags that every member of a cluster has.
 #[derive(clap::Args, Clone, Debug)]
@@ -15,8 +21,8 @@ pub struct GossipOptions {
     /// host:port for gossip between nodes, UDP and TCP; empty: this node stays alone
     #[arg(long = "gossip-address", value_name = "string", default_value = "0.0.0.0:4162")]
     pub address: Address,
-    /// gossip host:port of any other node; one that answers is enough, and the others are retried
-    /// indefinitely (may be given multiple times)
+    /// host or gossip host:port of any other node, with 4162 as the default port; one that answers
+    /// is enough, and the others are retried indefinitely (may be given multiple times)
     #[arg(long = "gossip-seed-address")]
     pub seed_addresses: Vec<String>,
     /// IP address or ip:port at which other nodes reach this node's gossip, as behind NAT; empty:
@@ -42,14 +48,13 @@ pub struct GossipOptions {
 }
 
 impl GossipOptions {
-    /// Checks that the addresses are `host:port`.
-    pub(super) fn validate(&self) -> Result<(), String> {
+    /// Checks that the addresses are `host:port`, and gives each seed a port.
+    pub(super) fn validate(&mut self) -> Result<(), String> {
         validate_network_only(&[("gossip-address", &self.address)])?;
-        let is_good = |seed: &&String| is_host_port(seed) && !seed.starts_with(':');
-        match self.seed_addresses.iter().find(|seed| !is_good(seed)) {
-            Some(seed) => Err(malformed("gossip-seed-address", seed)),
-            None => Ok(()),
+        for seed in &mut self.seed_addresses {
+            *seed = with_port(seed.trim())?;
         }
+        Ok(())
     }
 
     /// The address for gossip beside client ports on the `loopback` address. `None` if a seed or
@@ -86,6 +91,36 @@ impl GossipOptions {
     }
 }
 
+/// A seed as `host:port`.
+fn with_port(seed: &str) -> Result<String, String> {
+    if is_host_port(seed) && !seed.starts_with(':') {
+        return Ok(seed.to_owned());
+    }
+    // This is a valid IPv6 address too, but its last group is hardly meant as one.
+    let lacks_brackets = seed.ends_with(&format!(":{DEFAULT_PORT}"));
+    let bare = seed.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(seed);
+    if is_ipv6(bare) && !lacks_brackets {
+        return Ok(format!("[{bare}]:{DEFAULT_PORT}"));
+    }
+    if is_host(seed) && !lacks_brackets {
+        return Ok(format!("{seed}:{DEFAULT_PORT}"));
+    }
+    Err(format!(
+        "--gossip-seed-address {seed:?} is not host:port or a host; name one node, as in n1, \
+         10.0.0.1:{DEFAULT_PORT} or [fd00::1]:{DEFAULT_PORT}"
+    ))
+}
+
+/// The flag of `command` that an unknown flag or key such as `join` or `seed_nodes` stands for.
+pub(super) fn flag_for_seeds(command: &clap::Command, unknown: &str) -> Option<&'static str> {
+    if !unknown.split(['-', '_']).any(|word| WORDS_FOR_SEEDS.contains(&word)) {
+        return None;
+    }
+    let exists = |flag: &&str| command.get_arguments().any(|arg| arg.get_long() == Some(*flag));
+    // A program without gossip, such as a gateway, finds its cluster through a lookup.
+    ["gossip-seed-address", "lookupd-http-address"].into_iter().find(exists)
+}
+
 fn profile(text: &str) -> Result<Profile, &'static str> {
     match text {
         "lan" => Ok(Profile::Lan),
@@ -117,6 +152,10 @@ impl FromStr for Advertised {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory as _;
+
+    use super::with_port;
+    use crate::go_flags::Words;
     use crate::{Invocation, Options, ServerOptions as _};
 
     #[test]
@@ -127,6 +166,7 @@ mod tests {
                 "-gossip-seed-address=localhost:1 -gossip-seed-address=127.0.0.2:1",
                 Some("127.0.0.7"),
             ),
+            ("-gossip-seed-address=localhost", Some("127.0.0.7")),
             ("-gossip-seed-address=[::1]:1", Some("::1")),
             ("-gossip-seed-address=127.0.0.1:1 -gossip-seed-address=n1:1", None),
             ("-gossip-seed-address=192.0.2.1:1", None),
@@ -136,6 +176,33 @@ mod tests {
             let Ok(Invocation::Run(options, _)) = parsed else { panic!("{flags}") };
             let ip = options.gossip.loopback_like([127, 0, 0, 7].into());
             assert_eq!(ip.map(|ip| ip.to_string()).as_deref(), want, "{flags}");
+        }
+    }
+
+    #[test]
+    fn a_seed_without_a_port_gets_the_default_one() {
+        for (seed, want) in [
+            ("n1", "n1:4162"),
+            ("n1.example.org.", "n1.example.org.:4162"),
+            ("10.0.0.1", "10.0.0.1:4162"),
+            ("::1", "[::1]:4162"),
+            ("[fd00::1]", "[fd00::1]:4162"),
+            ("fe80::1%eth0", "[fe80::1%eth0]:4162"),
+            ("n1:7", "n1:7"),
+        ] {
+            assert_eq!(with_port(seed).as_deref(), Ok(want));
+        }
+        for seed in ["", "4162", "n1:", "n1:70000", "n1,n2", "http://n1", "[n1]", "fd00::1:4162"] {
+            assert!(with_port(seed).is_err(), "{seed}");
+        }
+    }
+
+    #[test]
+    fn the_words_of_other_programs_lead_to_the_flag_for_seeds() {
+        let command = Options::command();
+        for flag in ["-seed", "-join=n1", "--peer", "-retry-join"] {
+            let said = Words::split(&command, [flag.to_owned()]).unwrap_err().with_hint(&command);
+            assert!(said.contains("did you mean -gossip-seed-address?"), "{said}");
         }
     }
 }

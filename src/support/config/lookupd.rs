@@ -119,7 +119,7 @@ mod tests {
         for (line, flag) in [
             ("-tcp-address=/run/x.sock", "--tcp-address"),
             ("-http-address=4161", "--http-address"),
-            ("-gossip-seed-address=a", "--gossip-seed-address"),
+            ("-gossip-seed-address=a:b", "--gossip-seed-address"),
             ("-http-auth", "--http-auth needs --auth-file"),
             ("-config=/no/such/file", "/no/such/file"),
         ] {

@@ -206,7 +206,7 @@ fn what_a_node_cannot_start_with_is_one_line_that_names_the_flag() {
         ("-tcp-address=localhost:http:1", "--tcp-address"),
         ("-gossip-address=nowhere", "--gossip-address"),
         ("-lookup-http-address=/run/lookup.sock", "--lookup-http-address"),
-        ("-gossip-seed-address=example.org", "--gossip-seed-address"),
+        ("-gossip-seed-address=http://example.org", "--gossip-seed-address"),
         ("-gossip-seed-address=:4162", "--gossip-seed-address"),
     ];
     for (line, flag) in lines {

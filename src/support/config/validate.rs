@@ -116,7 +116,7 @@ impl Options {
         Ok(())
     }
 
-    fn validate_addresses(&self) -> Result<(), String> {
+    fn validate_addresses(&mut self) -> Result<(), String> {
         let nsqd = [
             ("tcp-address", &self.tcp_address),
             ("http-address", &self.http_address),
