@@ -23,6 +23,8 @@ const OUTSIDE: [IpAddr; 2] = [
 pub(super) enum Source {
     /// The node has chosen it, and chooses again. Gossip was asked to listen at `wanted`.
     Chosen { wanted: SocketAddr },
+    /// No address had a route, so the node has taken any. It chooses again until one has a route.
+    Guessed { wanted: SocketAddr },
     /// A flag names an address of this machine.
     Flag,
     /// A flag names an address that is not this machine's, as behind NAT. Nothing can be checked.
@@ -41,7 +43,18 @@ pub(super) async fn advertised(config: &Config, bound: SocketAddr) -> (SocketAdd
     if !bound.ip().is_unspecified() {
         return (bound, Source::Flag);
     }
-    let sources = sources(&config.seeds, config.bind, bound).await;
+    let wanted = config.bind;
+    let mut sources = routed_sources(seeds(&config.seeds).await, wanted, bound).await;
+    if let Some(ip) = meant_for_others(&sources) {
+        return ((ip, bound.port()).into(), Source::Chosen { wanted });
+    }
+
+    // The first node of a network without a default route has only its interfaces to go by. But
+    // the network may also be down yet, and the only interface may be Docker's bridge.
+    let mut interfaces = interfaces();
+    interfaces.retain(|ip| can_receive_at(*ip, bound));
+    interfaces.sort_by_key(|ip| ip.is_ipv4() != wanted.is_ipv4());
+    sources.extend(interfaces);
     let ip = meant_for_others(&sources).unwrap_or_else(|| {
         tracing::warn!(
             "this machine has only a loopback address, so nodes on other machines cannot gossip \
@@ -49,12 +62,12 @@ pub(super) async fn advertised(config: &Config, bound: SocketAddr) -> (SocketAdd
         );
         sources.first().copied().unwrap_or(Ipv4Addr::LOCALHOST.into())
     });
-    ((ip, bound.port()).into(), Source::Chosen { wanted: config.bind })
+    ((ip, bound.port()).into(), Source::Guessed { wanted })
 }
 
-/// An address in place of one that has gone. It must have a route to a seed, to one of `members` or
-/// to the outside: Docker's bridge, for one, has the same address on many machines. It is never
-/// loopback, where other nodes would reach themselves.
+/// An address in place of one that has gone or was guessed. It must have a route to a seed, to one
+/// of `members` or to the outside: Docker's bridge, for one, has the same address on many machines.
+/// It is never loopback, where other nodes would reach themselves.
 pub(super) async fn choose_again(
     seed_names: &[String],
     members: Vec<SocketAddr>,
@@ -62,12 +75,12 @@ pub(super) async fn choose_again(
     bound: SocketAddr,
 ) -> Option<IpAddr> {
     // This saves a machine without a network from asking for the seeds' names again and again.
-    meant_for_others(&interfaces())?;
+    let own = interfaces();
+    meant_for_others(&own)?;
     let mut targets = seeds(seed_names).await;
-    targets.extend(members);
-    let mut sources = routed_sources(targets, wanted).await;
-    sources.retain(|ip| ip.is_ipv4() || bound.is_ipv6());
-    meant_for_others(&sources)
+    // A member that has guessed the address of its own bridge would lead this node to the same.
+    targets.extend(members.into_iter().filter(|member| !own.contains(&member.ip())));
+    meant_for_others(&routed_sources(targets, wanted, bound).await)
 }
 
 /// Whether this machine does not have `ip`. Other errors, such as too many open files, say nothing.
@@ -80,28 +93,25 @@ pub(super) fn is_gone(ip: IpAddr) -> bool {
     })
 }
 
-/// This machine's addresses, the best first: its source address to a seed, to the outside, and then
-/// any that it has. Each step prefers the family of `-gossip-address`, which is `wanted`: IPv4 by
-/// default, to which every node can send.
-async fn sources(seed_names: &[String], wanted: SocketAddr, bound: SocketAddr) -> Vec<IpAddr> {
-    let mut sources = routed_sources(seeds(seed_names).await, wanted).await;
-    let mut interfaces = interfaces();
-    interfaces.sort_by_key(|ip| ip.is_ipv4() != wanted.is_ipv4());
-    sources.extend(interfaces);
-    // Without IPv6 on this machine the socket is for IPv4 only.
-    sources.retain(|ip| ip.is_ipv4() || bound.is_ipv6());
-    sources
+/// Without IPv6 on this machine, the socket at `bound` is for IPv4 only.
+const fn can_receive_at(ip: IpAddr, bound: SocketAddr) -> bool {
+    ip.is_ipv4() || bound.is_ipv6()
 }
 
-/// The source addresses of packets to `targets`, and then to the outside.
-async fn routed_sources(mut targets: Vec<SocketAddr>, wanted: SocketAddr) -> Vec<IpAddr> {
+/// The source addresses of packets to `targets`, and then to the outside. Both prefer the family of
+/// `-gossip-address`, which is `wanted`: IPv4 by default, to which every node can send.
+async fn routed_sources(
+    mut targets: Vec<SocketAddr>,
+    wanted: SocketAddr,
+    bound: SocketAddr,
+) -> Vec<IpAddr> {
     let is_other_family = |target: &SocketAddr| target.is_ipv4() != wanted.is_ipv4();
     targets.sort_by_key(is_other_family);
     let mut outside = OUTSIDE.map(|outside| SocketAddr::new(outside, 9));
     outside.sort_by_key(is_other_family);
     let mut sources = Vec::new();
     for target in targets.into_iter().chain(outside) {
-        sources.extend(source(target).await);
+        sources.extend(source(target).await.filter(|ip| can_receive_at(*ip, bound)));
     }
     sources
 }

@@ -1,4 +1,4 @@
-//! Notices that the machine has lost the advertised address, and chooses another if it may.
+//! Chooses another advertised address, if the machine has lost it or it was only a guess.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -44,10 +44,9 @@ impl AddressWatch {
         if is_gone {
             self.lost.get_or_insert(ip);
         }
-        // A node that has started before the network has chosen loopback, for lack of any other.
-        let needs_choice = is_gone || is_back || ip.is_loopback();
         let wanted = match self.source {
-            Source::Chosen { wanted } if needs_choice => wanted,
+            Source::Guessed { wanted } => wanted,
+            Source::Chosen { wanted } if is_gone || is_back => wanted,
             Source::Chosen { .. } | Source::Flag | Source::Translated => {
                 shared.addresses.lock().is_gone = is_gone;
                 return;
@@ -68,6 +67,11 @@ impl AddressWatch {
     /// Advertises the address that was chosen, or notes that there is none.
     pub(super) fn chosen(&mut self, shared: &Arc<Shared>, chosen: Option<IpAddr>) {
         self.is_choosing = false;
+        if let Source::Guessed { wanted } = self.source
+            && chosen.is_some()
+        {
+            self.source = Source::Chosen { wanted };
+        }
         let mut addresses = shared.addresses.lock();
         let old = addresses.advertised;
         let Some(ip) = chosen.filter(|ip| *ip != old.ip()) else {

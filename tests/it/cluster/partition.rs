@@ -3,6 +3,7 @@
 //! The test starts itself again in a namespace of its own, where it may make networks. Each node
 //! has two links there: one to the other nodes, which the test cuts, and one to its clients.
 
+mod late_network;
 mod proxy;
 mod silence;
 
@@ -82,6 +83,10 @@ impl Node {
     }
 
     fn start_with(number: usize, flags: &[&str]) -> Self {
+        Self::start_with_seed(number, "10.77.0.1", flags)
+    }
+
+    fn start_with_seed(number: usize, seed: &str, flags: &[&str]) -> Self {
         let dir = TempDir::new().expect("temporary folder");
         let log = File::create(dir.path().join("log")).expect("log file");
         let mut command = command_of("unshare");
@@ -90,7 +95,7 @@ impl Node {
         command.args([env!("CARGO_BIN_EXE_grapevine"), "nsqd", "-replicas=2"]);
         command.args(["-takeover-after=1s", "-lookup-http-address=", "-lookup-tcp-address="]);
         command.args(["-tcp-address=0.0.0.0:4150", "-http-address=0.0.0.0:4151"]);
-        command.arg("-gossip-seed-address=10.77.0.1:4162");
+        command.arg(format!("-gossip-seed-address={seed}"));
         command.arg(format!("-gossip-address=10.77.0.{number}:4162"));
         command.arg(format!("-broadcast-address=10.78.{number}.2"));
         command.arg(format!("-node-id={number}"));
