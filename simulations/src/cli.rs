@@ -21,6 +21,7 @@ mod trace_file;
 mod what_if;
 mod what_if_args;
 mod window;
+mod words;
 
 use std::process::ExitCode;
 
@@ -69,7 +70,8 @@ pub fn main(
     read_cluster: ReadCluster,
 ) -> ExitCode {
     let command = args::with_grouped_help(command);
-    let parsed = command.try_get_matches_from(arguments).and_then(|matches| {
+    let arguments = words::for_clap(&command, &Vec::from_iter(arguments));
+    let parsed = command.try_get_matches_from(&arguments).and_then(|matches| {
         let flags = matches.subcommand().map(|(_, flags)| flags.clone()).unwrap_or_default();
         Ok((SimulateArgs::from_arg_matches(&matches)?.command, flags))
     });
@@ -80,7 +82,15 @@ pub fn main(
             answer::err(&error.render().to_string());
             Ok(Verdict::Usage)
         }
-        Err(help) => answer.document(&help.render().to_string(), &serde_json::Value::Null),
+        Err(help) => {
+            answer.print(&help.render().to_string());
+            if words::ask_only_for_help(&arguments) {
+                Ok(Verdict::Pass)
+            } else {
+                // A script that has named a run must not take the help for its success.
+                Err("nothing was run, because the command line asks for help".to_owned())
+            }
+        }
     };
     ExitCode::from(answer.end(ending) as u8)
 }

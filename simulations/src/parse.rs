@@ -23,6 +23,12 @@ pub(crate) fn seeds(text: &str) -> Result<Range<u64>, String> {
     if range.is_empty() { Err("the range contains no seed".to_owned()) } else { Ok(range) }
 }
 
+/// Parses a number of runs. With none, a command would pass without having checked anything.
+pub(crate) fn runs(text: &str) -> Result<u64, String> {
+    let runs = text.parse().ok().filter(|runs| *runs > 0);
+    runs.ok_or_else(|| "expected a number of runs, at least 1".to_owned())
+}
+
 /// Parses a time in the format of scenario files: `71.2s`, `500ms`, `40us`, `2m`, `1h`, `1d`.
 pub(crate) fn time(text: &str) -> Result<Duration, String> {
     span::parse(text)

@@ -31,7 +31,7 @@ pub struct Settings {
     #[arg(long, value_name = "TIME", value_parser = parse::time)]
     pub budget: Option<Duration>,
     /// Stop after this many runs that reached no new coverage point
-    #[arg(long, value_name = "RUNS")]
+    #[arg(long, value_name = "RUNS", value_parser = parse::runs)]
     pub until_coverage_stable: Option<u64>,
     /// Fraction of the runs that are repeated and compared event by event, such as twice=1.0
     #[arg(long = "check", value_name = "twice=SHARE", value_parser = parse::twice)]
@@ -212,7 +212,10 @@ impl Swarm {
     fn count(&mut self, run: Run, second: Option<Outcome>, settings: &Settings) {
         self.population.add(&run.plan, &run.outcome);
         let stable = settings.until_coverage_stable;
-        if stable.is_some_and(|runs| self.population.runs_without_new_points() >= runs) {
+        let has_run_each = self.population.runs >= settings.scenarios as u64;
+        if has_run_each
+            && stable.is_some_and(|runs| self.population.runs_without_new_points() >= runs)
+        {
             self.stopped = Stopped::Stable;
         }
         let failed = run.outcome.violation.is_some();

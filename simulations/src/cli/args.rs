@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::what_if_args::WhatIfArgs;
 use crate::bugs::Search;
-use crate::parse::{jobs, rate, seed, seeds, time};
+use crate::parse::{jobs, rate, runs, seed, seeds, time};
 use crate::report::convergence;
 use crate::swarm::Settings;
 
@@ -16,6 +16,7 @@ use crate::swarm::Settings;
 ///
 /// A scenario is a TOML file, or the name of a built-in scenario (see `simulate list`). The same
 /// scenario and seed always give the same run. A case is a file that records one run for a replay.
+/// Flags take one dash or two.
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "simulate",
@@ -75,6 +76,11 @@ fn with_json(command: clap::Command) -> clap::Command {
 pub enum Command {
     /// Show what the usual outages would do to the messages of your own cluster
     WhatIf(WhatIfArgs),
+    /// List the built-in scenarios
+    List {
+        /// Print the file of this scenario, as a starting point for your own
+        scenario: Option<String>,
+    },
     /// Run a scenario once and print the results
     Run(RunArgs),
     /// Run scenarios with many seeds in parallel
@@ -85,6 +91,13 @@ pub enum Command {
     Shrink(ShrinkArgs),
     /// Render a run as a self-contained HTML page, or in another format
     Render(RenderArgs),
+    /// Print the JSON Schema of scenario files, for editors
+    Schema,
+    /// Explain the rules that every run is checked against
+    Explain {
+        /// Id of a rule, such as S4 (default: all rules)
+        rule: Option<String>,
+    },
     /// Show the first event in which two cases differ
     Diff {
         /// The first case
@@ -101,20 +114,8 @@ pub enum Command {
     /// Check that the simulator detects a broken cluster, and that repeated runs are identical
     Selftest {
         /// Number of seeds that are run twice, and again in a second process
-        #[arg(long, default_value = "20")]
+        #[arg(long, value_parser = runs, default_value = "20")]
         seeds: u64,
-    },
-    /// List the built-in scenarios
-    List {
-        /// Print the file of this scenario, as a starting point for your own
-        scenario: Option<String>,
-    },
-    /// Print the JSON Schema of scenario files, for editors
-    Schema,
-    /// Explain the rules that every run is checked against
-    Explain {
-        /// Id of a rule, such as S4 (default: all rules)
-        rule: Option<String>,
     },
 }
 
@@ -134,6 +135,9 @@ pub struct Failures {
 
 /// Flags of `simulate run`.
 #[derive(Clone, Debug, Args)]
+#[command(after_help = "Examples:\n  grapevine simulate run split-brain --html out.html\n  \
+    grapevine simulate run partition-5 --seed 7 --set fault.0.for=10s\n  \
+    grapevine simulate list split-brain > mine.toml && grapevine simulate run mine.toml")]
 pub struct RunArgs {
     /// Name of a built-in scenario, or a TOML file
     pub scenario: String,

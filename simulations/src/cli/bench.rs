@@ -44,7 +44,8 @@ impl Measurement {
         let is_met = |target: f64| {
             if self.is_rate { self.value >= target } else { self.value <= target }
         };
-        self.broken.is_none() && self.target.is_none_or(is_met)
+        let has_run = !self.is_rate || self.value > 0.0;
+        has_run && self.broken.is_none() && self.target.is_none_or(is_met)
     }
 }
 

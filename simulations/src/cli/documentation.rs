@@ -18,16 +18,22 @@ pub(super) fn list(name: Option<&str>, answer: &mut Answer) -> Ending {
             .ok_or_else(|| format!("there is no built-in scenario {name:?}; see simulate list"))?;
         return answer.document(builtin.text, &json!({ "name": name, "text": builtin.text }));
     }
-    let mut table = table();
+    let mut for_users = table();
+    let mut for_developers = table();
     let mut all = Vec::new();
     for builtin in builtin::list() {
         let description = builtin::find(builtin.name).map(|it| it.description).unwrap_or_default();
+        let table = if builtin.is_for_developers() { &mut for_developers } else { &mut for_users };
         table.add_row([builtin.name, &description]);
         all.push(json!({ "name": builtin.name, "description": description }));
     }
     let hint =
         "Run one with `simulate run NAME`. To start your own from it, use `simulate list NAME`.";
-    answer.document(&format!("{table}\n\n{hint}\n"), &json!({ "scenarios": all }))
+    let text = format!(
+        "Partitions and other outages:\n{for_users}\n\n{hint}\n\n\
+         Scenarios for Grapevine's developers:\n{for_developers}\n"
+    );
+    answer.document(&text, &json!({ "scenarios": all }))
 }
 
 pub(super) fn explain(word: Option<&str>, answer: &mut Answer) -> Ending {

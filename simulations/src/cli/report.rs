@@ -39,7 +39,7 @@ fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
     }
     let verdict = if report.missed() > 0 || !report.broken.is_empty() {
         Verdict::Violation
-    } else if report.unknown() > 0 || report.runs < report.wanted {
+    } else if report.unknown() > 0 || report.runs == 0 || report.runs < report.wanted {
         Verdict::Undecided
     } else {
         Verdict::Pass

@@ -56,7 +56,9 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
         answer.written(Baseline { scenarios, seeds, commit, metrics }.write(path));
     }
     let missed = never_reached(&swarm, &sources);
-    let verdict = match verdict(&swarm, open_end, &missed) {
+    // A budget may end a swarm, but only after each scenario has had its turn.
+    let may_end_early = open_end && swarm.population.runs >= sources.len() as u64;
+    let verdict = match verdict(&swarm, may_end_early, &missed) {
         Verdict::Pass | Verdict::Undecided if compared.iter().any(|it| !it.is_met) => {
             Verdict::Violation
         }
@@ -136,13 +138,13 @@ fn never_reached(swarm: &Swarm, sources: &[Source]) -> Vec<String> {
     Vec::from_iter(missed)
 }
 
-fn verdict(swarm: &Swarm, open_end: bool, missed: &[String]) -> Verdict {
+fn verdict(swarm: &Swarm, may_end_early: bool, missed: &[String]) -> Verdict {
     if !swarm.mismatches.is_empty() {
         return Verdict::Nondeterminism;
     }
     match swarm.stopped {
         _ if swarm.failed > 0 => Verdict::Violation,
-        Stopped::Budget if !open_end => Verdict::Undecided,
+        Stopped::Budget if !may_end_early => Verdict::Undecided,
         _ if swarm.population.runs == 0 || !missed.is_empty() => Verdict::Undecided,
         Stopped::Done | Stopped::Budget | Stopped::Stable | Stopped::Failed => Verdict::Pass,
     }

@@ -15,7 +15,10 @@ pub type ReadCluster = fn(&ClusterArgs, &ArgMatches) -> Result<Cluster, String>;
 
 /// Flags of `simulate what-if`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "Outages: lose-node-NAME, lose-zone-NAME, cut-node-NAME, cut-zone-NAME, \
+#[command(after_help = "Examples:\n  grapevine simulate what-if --nsqd-http-address n1:4151\n  \
+    grapevine simulate what-if --nodes 5 --zones a,b --safety machine --topic orders=500\n  \
+    grapevine simulate what-if --config node.toml --nodes 3 --survive lose-node\n\n\
+    Outages: lose-node-NAME, lose-zone-NAME, cut-node-NAME, cut-zone-NAME, \
     crash-NAME, power-cut\nand rolling-restart.\nA kind without a name, such as lose-node, \
     means all of that kind, and `all` means all.\n\n\
     Exit codes: 0 no outage of --survive loses an acknowledged message, 1 one does, \

@@ -100,7 +100,7 @@ pub struct Settings {
     #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
     pub only: Vec<String>,
     /// Number of runs for each experiment, or for each value of a scenario's axis (default 50)
-    #[arg(long)]
+    #[arg(long, value_parser = parse::runs)]
     pub runs: Option<u64>,
     /// Time limit after which no run is started, such as 5m
     #[arg(long, value_name = "TIME", value_parser = parse::time)]

@@ -11,8 +11,19 @@ pub struct Builtin {
     pub text: &'static str,
 }
 
+impl Builtin {
+    /// Whether it tests Grapevine's own code, rather than showing an outage to a user.
+    pub(crate) fn is_for_developers(&self) -> bool {
+        FOR_DEVELOPERS.contains(&self.name)
+    }
+}
+
 /// Declares the built-in scenarios by their file names.
 macro_rules! builtins {
+    (for users: $($user:literal)*; for developers: $($developer:literal)*) => {
+        const FOR_DEVELOPERS: &[&str] = &[$($developer),*];
+        builtins!($($user)* $($developer)*);
+    };
     ($($name:literal)*) => {
         const ALL: &[Builtin] = &[$(Builtin {
             name: $name,
@@ -22,6 +33,7 @@ macro_rules! builtins {
 }
 
 builtins! {
+    for users:
     "split-brain"
     "partition-5"
     "kill-9"
@@ -34,7 +46,9 @@ builtins! {
     "wan-two-regions"
     "clock-skew"
     "cloned-disk"
-    "hundred"
+    "hundred";
+
+    for developers:
     "swarm"
     "bad-network"
     "broker"

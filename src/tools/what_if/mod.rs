@@ -77,8 +77,9 @@ struct FoundTopic {
 /// The flags of `grapevine simulate`. `what-if` has those of every command that connects to nodes.
 pub fn simulate_flags() -> Command {
     let client = ClientFlags::augment_args(Command::new("client"));
-    // The help lists them beside the address of the node, which is the first flag.
-    let client = client.get_arguments().map(|it| it.clone().value_name("FILE").display_order(0));
+    let client = client
+        .get_arguments()
+        .map(|it| it.clone().value_name("FILE").help_heading("Options for the connection"));
     let client = Vec::from_iter(client);
     SimulateArgs::command().mut_subcommands(|command| match command.get_name() {
         "what-if" => command.args(&client),
@@ -86,18 +87,8 @@ pub fn simulate_flags() -> Command {
     })
 }
 
-/// Runs `grapevine simulate`. `what-if` also takes flags with one dash, as the other commands do
-/// that ask a cluster.
-pub fn simulate(mut args: Vec<String>) -> ExitCode {
-    if args.first().is_some_and(|command| command == "what-if") {
-        let is_long_flag = |arg: &&mut String| {
-            arg.strip_prefix('-')
-                .is_some_and(|it| it.len() > 1 && it.starts_with(char::is_alphabetic))
-        };
-        for arg in args.iter_mut().filter(is_long_flag) {
-            arg.insert(0, '-');
-        }
-    }
+/// Runs `grapevine simulate`.
+pub fn simulate(args: Vec<String>) -> ExitCode {
     grapevine_simulations::cli::main(simulate_flags(), args, read_cluster)
 }
 

@@ -43,7 +43,7 @@ fn failing(dir: &Path) -> Outcome {
 #[test]
 fn a_scenario_runs_and_is_told_in_a_table_and_a_sentence() {
     let dir = TempDir::new().unwrap();
-    let outcome = simulate(dir.path(), &["run", "split-brain", "--html", "out.html"]);
+    let outcome = simulate(dir.path(), &["run", "split-brain", "-html", "out.html"]);
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
     for part in ["split-brain, seed 0x0: ", "membership converges", "PASS All rules held."] {
         assert!(outcome.stdout.contains(part), "{part}: {}", outcome.stdout);
@@ -433,4 +433,38 @@ fn what_is_for_people_is_there_for_machines_too() {
     let bench = ["bench", "--only", "five", "--time", "200ms", "--json"];
     let bench = json(&simulate(dir.path(), &bench));
     assert!(bench["readings"][0]["value"].as_f64().is_some_and(|rate| rate > 0.0), "{bench}");
+}
+
+#[test]
+fn a_run_that_was_not_made_is_no_success() {
+    let dir = TempDir::new().unwrap();
+    for (line, code) in [
+        ("run partition-5 -htlm out.html", 2),
+        ("run partition-5 -h out.html", 2),
+        ("swarm -seeds 5..5", 2),
+        ("swarm -budget 0s", 4),
+        ("swarm -until-coverage-stable 0", 2),
+        ("selftest -seeds 0", 2),
+        ("report -runs 0", 2),
+        ("report -budget 0s", 4),
+        ("bench -only chaos -time 0s", 1),
+        ("what-if -nodes 3 -survive lose-zone", 2),
+        ("what-if -nodes 3 -survive=", 2),
+    ] {
+        let outcome = simulate(dir.path(), &Vec::from_iter(line.split(' ')));
+        assert_eq!(outcome.code, Some(code), "{line}: {outcome:?}");
+    }
+}
+
+#[test]
+fn lists_and_help_put_first_what_users_need() {
+    let dir = TempDir::new().unwrap();
+    let list = simulate(dir.path(), &["list"]).stdout;
+    let (users, developers) = list.split_once("developers:").expect("a heading");
+    assert!(users.contains("split-brain") && developers.contains("handovers"), "{list}");
+    for command in ["run", "what-if"] {
+        let help = simulate(dir.path(), &[command, "-help"]);
+        assert_eq!(help.code, Some(0), "{help:?}");
+        assert!(help.stdout.contains(&format!("Examples:\n  grapevine simulate {command} ")));
+    }
 }
