@@ -17,6 +17,7 @@ mod links;
 mod nodes;
 mod partition;
 mod plan_file;
+mod repairs;
 mod schema;
 mod timing;
 
@@ -160,7 +161,8 @@ fn change(table: &mut toml::Value, path: &str, value: &str) -> Result<(), String
                 return Err(not_in_list(part, above, 0));
             }
             toml::Value::Table(inner) => {
-                inner.entry(part).or_insert_with(|| toml::Value::Table(toml::Table::new()))
+                let name = key::spelling(inner, part);
+                inner.entry(name).or_insert_with(|| toml::Value::Table(toml::Table::new()))
             }
             _ => return Err(format!("there is nothing below \"{above}\"")),
         };
@@ -181,3 +183,5 @@ fn not_in_list(part: &str, list: &str, len: usize) -> String {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod verb_tests;

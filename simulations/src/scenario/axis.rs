@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::key::spelling;
 use super::{Scenario, drawn, span};
 
 /// Number of values in a range.
@@ -53,7 +54,7 @@ pub(super) fn find<'a>(mut at: &'a toml::Value, key: &str) -> Option<(String, &'
         }
         at = match at {
             toml::Value::Array(all) => all.get(part.parse::<usize>().ok()?)?,
-            other => other.get(part)?,
+            other => other.get(spelling(other.as_table()?, part))?,
         };
         path.push((*part).to_owned());
     }

@@ -4,27 +4,18 @@
 //! and its intensity is drawn on a logarithmic scale. Each fault has its own key, so removing one
 //! does not change the others.
 
+mod class;
+
 use std::time::Duration;
 
-use serde::Deserialize;
-
+pub(super) use self::class::ChaosClass;
+use self::class::USUAL;
 use crate::plan::{Burst, Delay, DiskFate, DiskTrouble, Fault, Knobs, Link, Partition, TimedFault};
 use crate::scenario::drawn::{PlanRng, rounded};
 use crate::scenario::error::Checked;
 use crate::scenario::expand::{Context, with_a_seed};
 use crate::scenario::key::Key;
 use crate::scenario::nodes::NodeSet;
-
-/// Default classes. Cloned disks are left out, since the cluster stops such a node for good.
-/// The classes from [`ChaosClass::Core`] on are left out too, so that old seeds keep their plans.
-const USUAL: [ChaosClass; 32] = {
-    use ChaosClass::*;
-    [
-        Partition, Oneway, Shapes, Flap, Swizzle, Loss, BurstLoss, Delay, Dup, Reorder, Corrupt,
-        Truncate, Rate, Mtu, Link, Pause, SlowCpu, Crash, PowerLoss, DiskLoss, Rollback, Move,
-        Leave, Clock, Disk, Wire, Junk, Burst, Tombstone, Foreign, Knobs, Buggify,
-    ]
-};
 
 /// First group number of random faults. Lower numbers are those of the file.
 pub(super) const GROUPS: u32 = 1_000;
@@ -37,52 +28,6 @@ const FAULT_PAUSE_S: f64 = 8.0;
 /// Shortest duration of a fault, and the longest at the highest intensity.
 const LASTS_MIN_S: f64 = 0.3;
 const LASTS_MAX_S: f64 = 20.0;
-
-/// A kind of trouble; the schema describes each. Its number is part of each random choice, so a new
-/// one goes to the end.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum ChaosClass {
-    Partition,
-    Oneway,
-    Shapes,
-    Flap,
-    Swizzle,
-    Loss,
-    BurstLoss,
-    Delay,
-    Dup,
-    Reorder,
-    Corrupt,
-    Truncate,
-    Rate,
-    Mtu,
-    Link,
-    Pause,
-    SlowCpu,
-    Crash,
-    PowerLoss,
-    DiskLoss,
-    Rollback,
-    Clone,
-    Move,
-    Leave,
-    Clock,
-    Disk,
-    Wire,
-    Junk,
-    Burst,
-    Tombstone,
-    Foreign,
-    Knobs,
-    Buggify,
-    Core,
-    NoUdp,
-    NewAddress,
-    Balancer,
-    Rot,
-    Snapshot,
-}
 
 /// Everything that the random choices add to a plan.
 #[derive(Debug, Default)]

@@ -131,11 +131,16 @@ fn listed_faults(file: &Key<'_>, context: &Context) -> Checked<Vec<TimedFault>> 
     let drawn = || variants.iter().nth(key.pick(variants.len().max(1))).copied();
     let chosen = key.string().or_else(drawn);
     let mut all = Vec::new();
+    let mut repairs = Vec::new();
     for (table, index) in tables.items().zip(0..) {
-        let faults = faults::expand(context, &table, index)?;
+        let expansion = faults::expand(context, &table, index)?;
         if table.get("variant").string().is_none_or(|name| Some(name) == chosen) {
-            all.extend(faults);
+            all.extend(expansion.faults);
+            repairs.extend(expansion.repairs);
         }
+    }
+    for repair in repairs {
+        repair.shorten(&mut all);
     }
     Ok(all)
 }

@@ -7,6 +7,7 @@ use super::error::Checked;
 use super::expand::Context;
 use super::key::Key;
 use super::nodes::Nodes;
+use super::repairs::{self, Repair};
 use super::{links, partition, span};
 use crate::plan::{DiskFate, DiskTrouble, Fault, Partition, TimedFault};
 
@@ -32,6 +33,15 @@ enum Make {
     Where(fn(&Repetition<'_>) -> Checked<Vec<Piece>>),
     /// Any faults; the action itself says where.
     Itself(fn(&Repetition<'_>) -> Checked<Vec<Piece>>),
+    /// No faults, but the end of earlier ones.
+    Repairs(fn(&Repetition<'_>) -> Checked<Repair>),
+}
+
+/// What one `[[fault]]` stands for.
+#[derive(Default)]
+pub(super) struct Expansion {
+    pub(super) faults: Vec<TimedFault>,
+    pub(super) repairs: Vec<Repair>,
 }
 
 /// Whether an action takes `for`.
@@ -42,15 +52,18 @@ enum Length {
 }
 
 /// Each action that a `[[fault]]` may have: its key, its length, and its faults.
-const ACTIONS: [(&str, Length, Make); 20] = {
+const ACTIONS: [(&str, Length, Make); 23] = {
     use Length::{AtOnce, Lasts};
-    use Make::{AtNode, Itself, Where};
+    use Make::{AtNode, Itself, Repairs, Where};
     [
         ("partition", Lasts, Itself(partition::pieces)),
+        ("cut", Lasts, Itself(partition::cut)),
+        ("heal", AtOnce, Repairs(repairs::heal)),
         ("swizzle", Lasts, Itself(swizzle)),
         ("link", Lasts, Where(link)),
         ("clock", Lasts, AtNode(clock)),
         ("pause", Lasts, AtNode(|_, node| Ok(Fault::Pause { node }))),
+        ("resume", AtOnce, Repairs(repairs::resume)),
         ("firewall", Lasts, AtNode(|_, node| Ok(Fault::Firewall { node }))),
         ("crash", AtOnce, AtNode(|of, node| crash(of, node, of.get("restart").draw()))),
         ("restart", AtOnce, AtNode(|of, node| crash(of, node, Some(of.or("down", 100 * MS))))),
@@ -80,15 +93,15 @@ pub(super) struct Repetition<'a> {
 }
 
 /// Makes all faults of a table, which is number `index` in the file.
-pub(super) fn expand(context: &Context, table: &Key<'_>, index: u32) -> Checked<Vec<TimedFault>> {
+pub(super) fn expand(context: &Context, table: &Key<'_>, index: u32) -> Checked<Expansion> {
     let mut actions = ACTIONS.into_iter().filter(|(name, ..)| table.has(name));
     let Some((name, length, make)) = actions.next() else {
-        return table.refuse("no fault is named: add partition, crash, pause, ...");
+        return table.refuse("no fault is named: add partition, kill, freeze, ...");
     };
     if let Some((second, ..)) = actions.next() {
-        let message =
-            format!("{name} and {second} are two faults: give each its own [[fault]] table");
-        return table.get(second).refuse(message);
+        let second = table.get(second);
+        let both = format!("{} and {}", table.get(name).name(), second.name());
+        return second.refuse(format!("{both} are two faults: give each its own [[fault]] table"));
     }
     check_times(table, name, length)?;
     let label = match table.get("label").string() {
@@ -100,19 +113,31 @@ pub(super) fn expand(context: &Context, table: &Key<'_>, index: u32) -> Checked<
     let group = table.get("group").exact().unwrap_or(index);
     // Flapping and staged faults end with the healing.
     let limit = context.limit.filter(|_| table.has("flap") || table.get(name).has("staged"));
-    let mut faults = Vec::new();
+    let mut expansion = Expansion::default();
     for (at, number) in begins(context, table).into_iter().zip(0..) {
         let table = table.repetition(number);
         let action = table.get(name);
         let lasts = table.get("for").draw();
         let repetition = Repetition { context, table, action, at, lasts };
-        for (at, lasts, fault) in repetition.flapping(repetition.pieces(name, make)?) {
+        let pieces = match make {
+            Make::AtNode(make) => repetition.at_each_node(make)?,
+            Make::Where(make) => make(&repetition)?,
+            Make::Itself(make) => {
+                repetition.refuse_where()?;
+                make(&repetition)?
+            }
+            Make::Repairs(make) => {
+                expansion.repairs.push(make(&repetition)?);
+                continue;
+            }
+        };
+        for (at, lasts, fault) in repetition.flapping(pieces) {
             if limit.is_none_or(|limit| at < limit) {
-                faults.push(TimedFault { at, lasts, fault, group, label: label.clone() });
+                expansion.faults.push(TimedFault { at, lasts, fault, group, label: label.clone() });
             }
         }
     }
-    Ok(faults)
+    Ok(expansion)
 }
 
 fn check_times(table: &Key<'_>, action: &str, length: Length) -> Checked {
@@ -123,10 +148,13 @@ fn check_times(table: &Key<'_>, action: &str, length: Length) -> Checked {
     for time in [&lasts, &every, &flap.get("period")] {
         time.must_last()?;
     }
+    let written = table.get(action);
+    let verb = written.name();
     let at_once = match action {
-        "crash" => "a crash happens at once: set crash.restart for the time it is down",
-        "leave" => "a leave happens at once: set leave.restart for the time it is gone",
-        _ => "it happens at once and has no \"for\"",
+        "crash" | "leave" => {
+            format!("a {verb} happens at once: set {verb}.restart for the time it is down")
+        }
+        _ => "it happens at once and has no \"for\"".to_owned(),
     };
     lasts.only_if(length == Length::Lasts, at_once)?;
     flap.get("duty").must_be_share()?;
@@ -156,38 +184,41 @@ fn begins(context: &Context, table: &Key<'_>) -> Vec<Duration> {
 }
 
 impl Repetition<'_> {
-    fn pieces(&self, name: &str, make: Make) -> Checked<Vec<Piece>> {
+    fn at_each_node(&self, make: fn(&Key<'_>, usize) -> Checked<Fault>) -> Checked<Vec<Piece>> {
+        let nodes = self.required_nodes()?;
+        let original = self.cloned_node(&self.selection())?;
+        let piece = |node| {
+            let mut fault = make(&self.action, node)?;
+            if let (Fault::Crash { disk, .. }, Some(of)) = (&mut fault, original) {
+                *disk = DiskFate::CloneOf(of);
+            }
+            Ok((self.at, self.lasts, fault))
+        };
+        nodes.into_iter().map(piece).collect()
+    }
+
+    pub(super) fn refuse_where(&self) -> Checked {
+        let message = format!("{} selects its own nodes: leave out \"where\"", self.action.name());
+        self.table.get("where").only_if(false, message)
+    }
+
+    /// The nodes of an action that needs either `node` or `where`.
+    pub(super) fn required_nodes(&self) -> Checked<Vec<usize>> {
+        let name = self.action.name();
         let place = self.table.get("where");
-        let node = self.action.get("node");
-        match make {
-            Make::AtNode(make) => {
-                place.only_if(!node.is_there(), format!("{name} already says which node"))?;
-                let message = format!("the fault has no node: write {name} = {{ node = 1 }}");
-                let nodes = self.nodes()?.map_or_else(|| self.action.refuse(message), Ok)?;
-                let original = self.cloned_node(if node.is_there() { &node } else { &place })?;
-                let piece = |node| {
-                    let mut fault = make(&self.action, node)?;
-                    if let (Fault::Crash { disk, .. }, Some(of)) = (&mut fault, original) {
-                        *disk = DiskFate::CloneOf(of);
-                    }
-                    Ok((self.at, self.lasts, fault))
-                };
-                nodes.into_iter().map(piece).collect()
-            }
-            Make::Where(make) => make(self),
-            Make::Itself(make) => {
-                place
-                    .only_if(false, format!("{name} selects its own nodes: leave out \"where\""))?;
-                make(self)
-            }
-        }
+        place.only_if(!self.action.has("node"), format!("{name} already says which node"))?;
+        let message = format!("the fault has no node: write {name} = {{ node = 1 }}");
+        self.nodes()?.map_or_else(|| self.action.refuse(message), Ok)
+    }
+
+    /// The key `node` of the action, or else `where`.
+    fn selection(&self) -> Key<'_> {
+        if self.action.has("node") { self.action.get("node") } else { self.table.get("where") }
     }
 
     /// The nodes that `node` or `where` selects.
     fn nodes(&self) -> Checked<Option<Vec<usize>>> {
-        let node = Some(self.action.get("node")).filter(Key::is_there);
-        let key = node.unwrap_or_else(|| self.table.get("where"));
-        self.context.node_set.select_some(&key.drawn_as("fault.node"))
+        self.context.node_set.select_some(&self.selection().drawn_as("fault.node"))
     }
 
     /// The node in `disk = "clone(..)"`. It must not be among the selected `nodes`.

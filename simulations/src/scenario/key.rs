@@ -8,9 +8,23 @@ use toml::Value;
 use super::drawn::{Drawn, PlanRng, Scalar, When};
 use super::error::{Checked, KeyError};
 
-/// Keys that have a second name.
-pub(super) const ALIASES: [(&str, &str); 4] =
-    [("start", "join"), ("per_input", "per_message"), ("enter", "p_enter"), ("exit", "p_exit")];
+/// Keys that have a second name. The first one names the random choices, so both give one plan.
+pub(super) const ALIASES: [(&str, &str); 7] = [
+    ("crash", "kill"),
+    ("leave", "stop"),
+    ("pause", "freeze"),
+    ("start", "join"),
+    ("per_input", "per_message"),
+    ("enter", "p_enter"),
+    ("exit", "p_exit"),
+];
+
+/// The name under which `table` has the key `name`, or else `name` itself.
+pub(super) fn spelling<'a>(table: &toml::Table, name: &'a str) -> &'a str {
+    let pairs = ALIASES.into_iter().map(<[&str; 2]>::from);
+    let others = pairs.filter(|pair| pair.contains(&name)).flatten();
+    [name].into_iter().chain(others).find(|name| table.contains_key(*name)).unwrap_or(name)
+}
 
 /// A key, whether the file has it or not. A value of a wrong type counts as missing:
 /// [`schema::check`](super::schema::check) has refused such a file before.
@@ -34,13 +48,12 @@ impl<'a> Key<'a> {
 
     /// A key of this table.
     pub(super) fn get(&self, name: &str) -> Self {
-        let aliases = ALIASES.iter().filter(|(of, _)| *of == name).map(|(_, alias)| *alias);
-        let mut names = [name].into_iter().chain(aliases);
-        let found = names.find_map(|name| Some((name, self.value?.get(name)?)));
+        let table = self.value.and_then(Value::as_table);
+        let written = table.map_or(name, |table| spelling(table, name));
         let join = |to: &str, name| if to.is_empty() { name } else { format!("{to}.{name}") };
-        let path = join(&self.path, found.map_or(name, |(name, _)| name).to_owned());
+        let path = join(&self.path, written.to_owned());
         let place = join(&self.place, name.to_owned());
-        Self { value: found.map(|(_, value)| value), path, place, ..self.clone() }
+        Self { value: table.and_then(|table| table.get(written)), path, place, ..self.clone() }
     }
 
     /// The names of the keys of this table.
@@ -84,6 +97,11 @@ impl<'a> Key<'a> {
 
     pub(super) fn path(&self) -> &str {
         &self.path
+    }
+
+    /// The last part of the path, as the file spells it.
+    pub(super) fn name(&self) -> &str {
+        self.path.rsplit('.').next().unwrap_or_default()
     }
 
     pub(super) fn place(&self) -> &str {

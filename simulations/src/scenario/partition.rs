@@ -153,12 +153,7 @@ fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
         Shape::Minority | Shape::CutOff | Shape::Isolate => {
             few_and_rest(&key, shape, oneway.string(), node_set)?
         }
-        Shape::Oneway => {
-            let side = |name| {
-                node_set.select(&table.get(name)).map(|some| some.unwrap_or_else(|| node_set.all()))
-            };
-            Partition::Oneway { from: side("from")?, to: side("to")? }
-        }
+        Shape::Oneway => one_way(table, node_set)?,
         Shape::Bridge if side.is_there() => {
             Partition::Bridge { bridge: node()?, side: node_set.select(&side)?.unwrap_or_default() }
         }
@@ -169,15 +164,35 @@ fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
             .must_be_share()
             .map(|()| node_set.block_links(table.of(shape.key()), RANDOM_LINKS, key.ids()))?,
         Shape::Links => {
-            let link = |link: Key<'_>| {
-                let ends =
-                    link.items().map(|end| node_set.one(&end)).collect::<Checked<Vec<_>>>()?;
-                let message = format!("node {} has no link to itself", node_set.name_of(ends[0]));
-                key.require(ends[0] != ends[1], message).map(|()| (ends[0], ends[1]))
-            };
-            Partition::Links(key.items().map(link).collect::<Checked<_>>()?)
+            let links = key.items().map(|ends| link(&key, &ends, node_set));
+            Partition::Links(links.collect::<Checked<_>>()?)
         }
     })
+}
+
+/// `cut = ["n1", "n3"]` for both directions, or `cut = { from = "n1", to = "n3" }` for one.
+pub(super) fn cut(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
+    let key = &repetition.action;
+    let node_set = &repetition.context.node_set;
+    let partition = if key.has("from") {
+        one_way(key, node_set)?
+    } else {
+        Partition::Links(vec![link(key, key, node_set)?])
+    };
+    Ok(vec![(repetition.at, repetition.lasts, Fault::Partition(partition))])
+}
+
+fn one_way(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
+    let side =
+        |name| node_set.select(&table.get(name)).map(|some| some.unwrap_or_else(|| node_set.all()));
+    Ok(Partition::Oneway { from: side("from")?, to: side("to")? })
+}
+
+/// The two nodes in the list `ends`. If they are the same, the error points at `key`.
+fn link(key: &Key<'_>, ends: &Key<'_>, node_set: &NodeSet) -> Checked<(usize, usize)> {
+    let ends = ends.items().map(|end| node_set.one(&end)).collect::<Checked<Vec<_>>>()?;
+    let message = format!("node {} has no link to itself", node_set.name_of(ends[0]));
+    key.require(ends[0] != ends[1], message).map(|()| (ends[0], ends[1]))
 }
 
 fn with_bridge(key: &Key<'_>, bridge: usize, node_set: &NodeSet) -> Partition {

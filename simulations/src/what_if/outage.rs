@@ -189,9 +189,7 @@ impl Outage {
         let gap = down + RESTART_GAP;
         let (fault, lasts) = match self.kind {
             Kind::LoseNode | Kind::LoseZone => (
-                format!(
-                    "label = \"destroyed\"\ncrash = {{ node = {nodes}, disk = \"destroyed\" }}"
-                ),
+                format!("label = \"destroyed\"\nkill = {{ node = {nodes}, disk = \"destroyed\" }}"),
                 cluster.settings.takeover_after.min(FAILOVER_MAX),
             ),
             Kind::CutNode | Kind::CutZone => {
@@ -202,11 +200,11 @@ impl Outage {
                 let restart = span::format(POWER_RETURNS);
                 let crash =
                     format!("node = \"all\", disk = \"power_loss\", restart = \"{restart}\"");
-                (format!("label = \"power cut\"\ncrash = {{ {crash} }}"), POWER_RETURNS)
+                (format!("label = \"power cut\"\nkill = {{ {crash} }}"), POWER_RETURNS)
             }
             Kind::Crash => {
                 let crash = format!("node = {nodes}, restart = \"{}\"", span::format(RESTART));
-                (format!("label = \"killed\"\ncrash = {{ {crash} }}"), RESTART)
+                (format!("label = \"killed\"\nkill = {{ {crash} }}"), RESTART)
             }
             Kind::RollingRestart => {
                 let times =

@@ -6,11 +6,13 @@ use grapevine_simulations::plan::Partition;
 pub(super) const COMMAND_BYTES_MAX: usize = 8 * 1024;
 
 pub(super) const HELP: &str =
-    "  kill n2              kill -9 a node; several nodes may follow each of these five commands
+    "  kill n2              kill -9 a node; several nodes may follow each of these six commands
   stop n2              stop a node cleanly
   start n2             start it again, with the files that it had
+  restart n2           kill it, and start it again at once
   freeze n2            pause its process
   resume n2            let it go on
+  rolling_restart      stop and start each node in turn, or only those that follow
   partition n1 n2,n3   split the nodes into groups; those that you leave out form one more
   cut n1 n3            cut the link between two nodes
   cut n1 -> n3         lose only what n1 sends to n3
@@ -18,6 +20,10 @@ pub(super) const HELP: &str =
   lookup [TOPIC]       show each node's answer, and change nothing
   quit                 at the prompt: stop the nodes, and remove their files
 ";
+
+/// Other names that scenario files have for some verbs.
+const SYNONYMS: [(&str, &str); 4] =
+    [("crash", "kill"), ("leave", "stop"), ("pause", "freeze"), ("join", "start")];
 
 /// A fault or its repair. Numbers are indexes of nodes.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,6 +45,8 @@ pub(super) enum Action {
 #[derive(Debug, PartialEq)]
 pub(super) enum Command {
     Apply(Vec<Action>),
+    /// Stops and starts these nodes, one after the other.
+    RollingRestart(Vec<usize>),
     /// Shows one topic, or else the first ones.
     Lookup(Option<String>),
 }
@@ -47,7 +55,10 @@ impl Command {
     /// `names` are those of the nodes. The error says what is accepted.
     pub(super) fn parse(line: &str, names: &[&str]) -> Result<Self, String> {
         let spaced = line.replace("->", " -> ");
-        let words = Vec::from_iter(spaced.split_whitespace());
+        let mut words = Vec::from_iter(spaced.split_whitespace());
+        if let Some((_, verb)) = SYNONYMS.iter().find(|(other, _)| words.first() == Some(other)) {
+            words[0] = verb;
+        }
         let each = |action: fn(usize) -> Action| {
             let nodes = nodes_of(&words[1..].join(","), names)?;
             Ok::<_, String>(Vec::from_iter(nodes.into_iter().map(action)))
@@ -56,6 +67,11 @@ impl Command {
             ["kill", _, ..] => each(Action::Kill)?,
             ["stop", _, ..] => each(Action::Stop)?,
             ["start", _, ..] => each(Action::Start)?,
+            ["restart", _, ..] => [each(Action::Kill)?, each(Action::Start)?].concat(),
+            ["rolling_restart"] => return Ok(Self::RollingRestart((0..names.len()).collect())),
+            ["rolling_restart", ..] => {
+                return nodes_of(&words[1..].join(","), names).map(Self::RollingRestart);
+            }
             ["freeze", _, ..] => each(Action::Freeze)?,
             ["resume", _, ..] => each(Action::Resume)?,
             // The groups describe the whole network, so they replace earlier cuts.
@@ -70,7 +86,7 @@ impl Command {
             ["heal"] => vec![Action::Heal],
             ["lookup"] => return Ok(Self::Lookup(None)),
             ["lookup", topic] => return Ok(Self::Lookup(Some(topic.to_owned()))),
-            ["kill" | "stop" | "start" | "freeze" | "resume" | "partition"] => {
+            ["kill" | "stop" | "start" | "restart" | "freeze" | "resume" | "partition"] => {
                 return Err(format!("name the nodes, as in: {} {}", words[0], names[0]));
             }
             ["cut", ..] => return Err("cut takes two nodes, as in: cut n1 n3".to_owned()),
@@ -134,6 +150,10 @@ mod tests {
         for (line, actions) in [
             (" kill n1, n3\r\n", vec![Action::Kill(0), Action::Kill(2)]),
             ("partition n1 n2,n3", vec![Action::Heal, Action::Cut(split)]),
+            ("crash n2", vec![Action::Kill(1)]),
+            ("leave n2", vec![Action::Stop(1)]),
+            ("pause n2", vec![Action::Freeze(1)]),
+            ("restart n2", vec![Action::Kill(1), Action::Start(1)]),
             ("cut n3->n1", vec![Action::Cut(one_way)]),
             ("cut n1 n2", vec![Action::Cut(Partition::Links(vec![(0, 1)]))]),
         ] {

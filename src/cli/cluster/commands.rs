@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::action::{Action, Command, HELP};
-use super::local_cluster::{AGREEMENT_MAX, LocalCluster};
+use super::local_cluster::{LocalCluster, SETTLING_MAX};
 use super::local_node::{LocalNode, State};
 use super::prompt;
 use super::report::Report;
@@ -21,7 +21,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) enum Input {
     /// A line from the prompt.
     Typed(String),
-    /// A request to the control port. `waits`: whether its answer waits until the lookups agree.
+    /// A request to the control port. `waits`: whether it waits until the lookups settle.
     Posted { line: String, waits: bool, answer: oneshot::Sender<Result<Value, String>> },
 }
 
@@ -75,20 +75,33 @@ async fn run<'a>(
     waits: bool,
 ) -> Result<Report<'a>, String> {
     let names = Vec::from_iter(cluster.nodes().iter().map(LocalNode::name));
-    let (actions, topic) = match Command::parse(line, &names)? {
-        Command::Apply(actions) => (actions, None),
+    let (steps, topic) = match Command::parse(line, &names)? {
+        Command::Apply(actions) => (vec![actions], None),
+        Command::RollingRestart(nodes) => {
+            (nodes.into_iter().map(|it| vec![Action::Stop(it), Action::Start(it)]).collect(), None)
+        }
         Command::Lookup(topic) => (Vec::new(), topic),
     };
     if let Some(topic) = &topic {
         TopicName::new(topic).map_err(|why| format!("{topic:?}: {why}"))?;
     }
-    for action in &actions {
-        check_state(action, cluster.nodes())?;
+    for actions in &steps {
+        // A restart ends its nodes first, so it works in any state.
+        for action in
+            actions.iter().take_while(|it| !matches!(it, Action::Kill(_) | Action::Stop(_)))
+        {
+            check_state(action, cluster.nodes())?;
+        }
     }
 
     let began = Instant::now();
-    cluster.apply(&actions).await.map_err(|error| error.to_string())?;
-    let deadline = if waits { began + AGREEMENT_MAX } else { began };
+    for (index, actions) in steps.iter().enumerate() {
+        if index > 0 {
+            cluster.settle(None, Instant::now() + SETTLING_MAX).await;
+        }
+        cluster.apply(actions).await.map_err(|error| error.to_string())?;
+    }
+    let deadline = if waits { Instant::now() + SETTLING_MAX } else { began };
     let lookups = cluster.settle(topic.as_deref(), deadline).await;
     Ok(Report::new(cluster, line, lookups, began.elapsed()))
 }

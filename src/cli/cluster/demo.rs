@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use self::consumer::consume;
 use self::tally::{BATCH_LEN, Tally};
 use super::action::Action;
-use super::local_cluster::{AGREEMENT_MAX, LocalCluster, POLL_INTERVAL};
+use super::local_cluster::{LocalCluster, POLL_INTERVAL, SETTLING_MAX};
 use super::local_node::LocalNode;
 use super::lookups::{ANSWER_MAX, Lookups, NodeSet};
 use super::ports::Service;
@@ -83,13 +83,13 @@ pub(super) async fn run(cluster: &mut LocalCluster, duration: Duration) -> io::R
     show.cluster.apply(&[Action::Kill(victim)]).await?;
     ready.send_replace(true);
     show.say(&format!("kill -9 {name}: nobody has read those; publishing goes on elsewhere"));
-    let hidden_after = show.rows_until_agreed().await?;
+    let hidden_after = show.rows_until_settled().await?;
     show.say(&format!("no /lookup names {name} any more, {:.1} s later", secs(hidden_after)));
     show.rows_for(ROW_INTERVAL).await;
 
     show.cluster.apply(&[Action::Start(victim)]).await?;
     show.say(&format!("{name} starts again, with the files it had"));
-    let back_after = show.rows_until_agreed().await?;
+    let back_after = show.rows_until_settled().await?;
     show.say(&format!("every /lookup names {name} again, {:.1} s later", secs(back_after)));
     preferred.send_replace(Some(victim));
     show.rows_for(share.min(3 * ROW_INTERVAL)).await;
@@ -148,13 +148,13 @@ impl Show<'_> {
     async fn partition(&mut self, node: usize) -> io::Result<()> {
         self.cluster.apply(&[Action::Cut(Partition::Split(vec![vec![node]]))]).await?;
         self.say(&format!("a partition cuts {} off from the other nodes", self.name_of(node)));
-        let waited = secs(self.rows_until_agreed().await?);
+        let waited = secs(self.rows_until_settled().await?);
         self.say(&format!("each side answers /lookup with its own nodes, {waited:.1} s later"));
         self.rows_for(2 * ROW_INTERVAL).await;
 
         self.cluster.apply(&[Action::Heal]).await?;
         self.say("the partition heals");
-        let waited = secs(self.rows_until_agreed().await?);
+        let waited = secs(self.rows_until_settled().await?);
         self.say(&format!("every /lookup names all nodes again, {waited:.1} s later"));
         self.rows_for(ROW_INTERVAL).await;
         Ok(())
@@ -187,17 +187,17 @@ impl Show<'_> {
         tokio::time::sleep(end.saturating_sub(self.started.elapsed())).await;
     }
 
-    /// Shows rows until the lookups agree, and returns how long that took.
-    async fn rows_until_agreed(&mut self) -> io::Result<Duration> {
+    /// Shows rows until the lookups settle, and returns how long that took.
+    async fn rows_until_settled(&mut self) -> io::Result<Duration> {
         let began = Instant::now();
         loop {
             let lookups = self.cluster.lookups(Some(TOPIC)).await;
-            if self.cluster.agrees(&lookups) {
+            if self.cluster.is_settled(&lookups) {
                 return Ok(began.elapsed());
             }
-            if began.elapsed() > AGREEMENT_MAX {
+            if began.elapsed() > SETTLING_MAX {
                 self.cluster.note_exits();
-                let what = format!("the nodes do not agree after {AGREEMENT_MAX:?}");
+                let what = format!("the lookups have not settled after {SETTLING_MAX:?}");
                 return Err(io::Error::other(what));
             }
             if self.started.elapsed() >= self.next_row {
@@ -207,9 +207,9 @@ impl Show<'_> {
         }
     }
 
-    /// Shows rows until every acknowledged message is consumed, at most for [`AGREEMENT_MAX`].
+    /// Shows rows until every acknowledged message is consumed, at most for [`SETTLING_MAX`].
     async fn rows_until_consumed(&mut self) {
-        let end = self.started.elapsed() + AGREEMENT_MAX;
+        let end = self.started.elapsed() + SETTLING_MAX;
         while self.tally.lock().missing() > 0 && self.started.elapsed() < end {
             self.row_at_its_time().await;
         }

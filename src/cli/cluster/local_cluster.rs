@@ -20,7 +20,7 @@ use super::ports::{Ports, Service};
 use super::setup::Setup;
 
 /// The longest wait until the nodes have found each other, or have noticed a fault.
-pub(super) const AGREEMENT_MAX: Duration = Duration::from_secs(60);
+pub(super) const SETTLING_MAX: Duration = Duration::from_secs(60);
 
 /// Time between two rounds of lookups during such a wait.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -90,13 +90,13 @@ impl LocalCluster {
     }
 
     async fn wait_until_ready(&mut self) -> io::Result<()> {
-        let deadline = Instant::now() + AGREEMENT_MAX;
+        let deadline = Instant::now() + SETTLING_MAX;
         loop {
             if self.nodes.iter_mut().find_map(LocalNode::note_exit).is_some() {
                 return Err(io::Error::other("a node cannot start"));
             }
             let reason = match self.probe().await {
-                Ok(()) if self.agrees(&self.lookups(None).await) => return Ok(()),
+                Ok(()) if self.is_settled(&self.lookups(None).await) => return Ok(()),
                 Ok(()) => "they do not know each other".to_owned(),
                 Err(error) if matches!(error.status, Some(401 | 403)) => {
                     return Err(io::Error::other(format!(
@@ -108,7 +108,7 @@ impl LocalCluster {
             };
             if Instant::now() > deadline {
                 self.nodes.iter().for_each(|node| node.report("is not ready"));
-                let what = format!("the nodes are not ready after {AGREEMENT_MAX:?}: {reason}");
+                let what = format!("the nodes are not ready after {SETTLING_MAX:?}: {reason}");
                 return Err(io::Error::other(what));
             }
             sleep(POLL_INTERVAL).await;
@@ -177,17 +177,17 @@ impl LocalCluster {
     }
 
     /// Whether the lookups show the present state of nodes and links.
-    pub(super) fn agrees(&self, lookups: &Lookups) -> bool {
+    pub(super) fn is_settled(&self, lookups: &Lookups) -> bool {
         let is_stopping = self.nodes.iter().any(|node| node.state() == State::Stopping);
         !is_stopping && lookups.agree(&self.running(), &self.network.cuts())
     }
 
-    /// Waits until the lookups agree, at most until `deadline`. Returns the last answers.
+    /// Waits until the lookups settle, at most until `deadline`. Returns the last answers.
     pub(super) async fn settle(&mut self, topic: Option<&str>, deadline: Instant) -> Lookups {
         loop {
             self.note_exits();
             let lookups = self.lookups(topic).await;
-            if self.agrees(&lookups) || Instant::now() + POLL_INTERVAL > deadline {
+            if self.is_settled(&lookups) || Instant::now() + POLL_INTERVAL > deadline {
                 return lookups;
             }
             sleep(POLL_INTERVAL).await;

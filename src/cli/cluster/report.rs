@@ -1,4 +1,4 @@
-//! What a temporary cluster says after a fault: each node's lookups, and when they agreed.
+//! What a temporary cluster says after a fault: each node's lookups, and when they settled.
 
 use std::time::Duration;
 
@@ -36,8 +36,8 @@ impl<'a> Report<'a> {
         Self { at: Some(at), ..self }
     }
 
-    pub(super) fn is_agreed(&self) -> bool {
-        self.cluster.agrees(&self.lookups)
+    pub(super) fn is_settled(&self) -> bool {
+        self.cluster.is_settled(&self.lookups)
     }
 
     pub(super) fn print(&self, is_json: bool) {
@@ -65,7 +65,7 @@ impl<'a> Report<'a> {
         }
         let mut report = json!({
             "event": self.event,
-            "agreed": self.is_agreed(),
+            "agreed": self.is_settled(),
             "waited_ms": self.waited.as_millis(),
             "nodes": nodes,
         });
@@ -92,7 +92,7 @@ impl<'a> Report<'a> {
         }
 
         let at = self.at.map(|at| format!("At {:.1} s, ", at.as_secs_f64())).unwrap_or_default();
-        let verdict = if self.is_agreed() { "agreed" } else { "did not agree yet" };
+        let verdict = if self.is_settled() { "settled" } else { "had not settled yet" };
         format!(
             "{at}{}: the lookups {verdict} after {:.1} s\n{}\n",
             plain(self.event),

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use self::steps::Step;
 use super::action::Action;
-use super::local_cluster::{AGREEMENT_MAX, LocalCluster};
+use super::local_cluster::{LocalCluster, SETTLING_MAX};
 use super::lookups::NodeSet;
 use super::ports::Service;
 use super::report::Report;
@@ -39,7 +39,7 @@ impl Scenario {
         if !unsupported.is_empty() {
             return Err(format!(
                 "{name}: only the simulator can play {}\nReal nodes play the faults partition, \
-                 crash, restart, rolling_restart, start, leave and pause.",
+                 cut, heal, kill, stop, start, restart, rolling_restart, freeze and resume.",
                 unsupported.join(", ")
             ));
         }
@@ -138,7 +138,7 @@ impl Scenario {
         }
     }
 
-    /// Plays all faults, each at its time from now. Returns whether the lookups agree at the end.
+    /// Plays all faults, each at its time from now. Returns whether the lookups settle at the end.
     pub(super) async fn play(&self, cluster: &mut LocalCluster, is_json: bool) -> io::Result<bool> {
         if !is_json {
             terminal::out(&format!(
@@ -151,7 +151,7 @@ impl Scenario {
         let start = Instant::now();
         let steps = steps::of(&self.plan);
         let mut with_topics = self.first_nodes();
-        let mut is_agreed = false;
+        let mut is_settled = false;
         for (index, step) in steps.iter().enumerate() {
             sleep_until(start + step.at()).await;
             let began = Instant::now();
@@ -160,7 +160,7 @@ impl Scenario {
 
             // The next fault does not wait for the lookups.
             let deadline =
-                start + steps.get(index + 1).map_or(self.plan.end + AGREEMENT_MAX, Step::at);
+                start + steps.get(index + 1).map_or(self.plan.end + SETTLING_MAX, Step::at);
             let mut lookups = cluster.settle(None, deadline).await;
             with_topics.retain(|node| !step.actions().contains(&Action::LoseDisk(*node)));
             let new_nodes = &NodeSet::from_iter(lookups.members().keys().copied()) - &with_topics;
@@ -172,8 +172,8 @@ impl Scenario {
 
             let report = Report::new(cluster, step.event(), lookups, began.elapsed()).at(step.at());
             report.print(is_json);
-            is_agreed = report.is_agreed();
+            is_settled = report.is_settled();
         }
-        Ok(is_agreed)
+        Ok(is_settled)
     }
 }

@@ -45,8 +45,22 @@ fn the_prompt_shows_each_answer_and_a_mistake_in_a_script_fails_it_at_the_end() 
     let (text, errors) =
         run(&["-nodes=2", "-free-ports"], "kill n7\nkill n2\nfreeze n2\nquit\n", 1);
     assert!(errors.contains("the nodes are n1, n2") && errors.contains("n2 is down"), "{errors}");
-    assert!(text.contains("kill n2: the lookups agreed after"), "{text}");
+    assert!(text.contains("kill n2: the lookups settled after"), "{text}");
     assert!(text.contains("  n1    n1\n  n2    (down)\n"), "{text}");
+}
+
+#[test]
+fn the_control_port_takes_the_verbs_of_scenario_files() {
+    let cluster = TestCluster::start(&["-nodes=2"]);
+    let frozen = cluster.run("pause n1 n2");
+    assert_eq!(frozen["n1"]["state"], "frozen");
+    let restarted = cluster.run("restart n1 n2");
+    let rolled = cluster.run("rolling_restart");
+    for node in ["n1", "n2"] {
+        assert_ne!(frozen[node]["pid"], restarted[node]["pid"]);
+        assert_ne!(restarted[node]["pid"], rolled[node]["pid"]);
+        assert_eq!(rolled[node]["nodes"], json!(["n1", "n2"]));
+    }
 }
 
 #[test]

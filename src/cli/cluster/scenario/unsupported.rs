@@ -44,7 +44,7 @@ fn of_fault(fault: &Fault) -> Option<String> {
         | Fault::Pause { .. } => return None,
         other => return Some(format!("the fault {}", other.name())),
     };
-    Some(format!("a crash with {of_crash}"))
+    Some(format!("a kill with {of_crash}"))
 }
 
 #[cfg(test)]
