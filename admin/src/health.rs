@@ -11,6 +11,7 @@ mod channels;
 mod denial;
 mod homes;
 mod kind;
+mod missing;
 mod nodes;
 mod protection;
 mod queues;
@@ -28,6 +29,7 @@ pub use self::channels::{ChannelRow, Selection, channel_rows};
 pub use self::denial::Denial;
 pub use self::homes::TopicHome;
 pub use self::kind::{Kind, Level};
+pub use self::missing::{Cause, MissingNode, MissingNodes};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
 pub use self::protection::Protection;
 pub use self::report::{
@@ -95,6 +97,8 @@ pub struct Health {
     pub homes: Vec<TopicHome>,
     /// The nodes that were stopped with messages that no other node has.
     pub stopped: Vec<Stop>,
+    /// The expected nodes that the lookups of the asked server leave out.
+    pub missing: MissingNodes,
 }
 
 impl Health {
@@ -108,6 +112,7 @@ impl Health {
         troubles.extend(homes::judge(heard));
         troubles.extend(queues::judge(heard, clock));
         troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));
+        advice::put_network_first(&mut troubles, &nodes);
         let is_well = troubles.iter().all(|it| it.level == Level::Notice);
         let stopped = Vec::from_iter(stops.with_messages(heard).cloned());
         Self {
@@ -117,7 +122,13 @@ impl Health {
             nodes,
             homes: homes::list(heard),
             stopped,
+            missing: MissingNodes::of(heard),
         }
+    }
+
+    /// Whether a network partition is among the troubles.
+    pub fn is_partitioned(&self) -> bool {
+        self.troubles.iter().any(|it| it.kind == Kind::Split)
     }
 
     /// The member with this name.

@@ -26,6 +26,7 @@ mod nodes;
 mod numbers;
 mod outcome;
 mod overview;
+mod partial;
 mod policies;
 mod publishers;
 mod remedies;

@@ -1,22 +1,22 @@
 //! The flags of the tools that start from any node of a cluster.
 
-use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use grapevine_admin::health::{Denial, SurveyedNode};
-use grapevine_admin::words::{listed, plain};
-use grapevine_clock::wall_ns;
+use grapevine_admin::sums::tombstoned;
 use grapevine_config::{is_host_port, variable};
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{
     LookupDocument, Member, MembersDocument, NodesDocument, Producer,
 };
+use grapevine_remote::gateway::refuse_gateway;
 use grapevine_remote::servers::{Servers, Unanswered, escaped, joined};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::client_flags::ClientFlags;
 use super::command_line::positive;
+use super::view::View;
 
 /// Stands in for `-nsqd-http-address`.
 const ADDRESS_VARIABLE: &str = "GRAPEVINE_NSQD_HTTP_ADDRESS";
@@ -98,13 +98,43 @@ impl AnyNode {
                 Err(error) => refused.push(error),
             }
         }
+        Err(self.with_hint(refused))
+    }
+
+    /// As [`ask`](Self::ask), for a path that no gateway has. A gateway ends the search, because it
+    /// would answer the command's other requests as if it were the only node.
+    pub(super) async fn ask_no_gateway<T: DeserializeOwned>(
+        &self,
+        servers: &Servers,
+        path: &str,
+    ) -> Result<(String, T), Vec<Unanswered>> {
+        let mut refused = Vec::new();
+        for address in &self.addresses {
+            let error = match servers.get(address, path).await {
+                Ok(document) => return Ok((address.clone(), document)),
+                Err(error) => error,
+            };
+            if error.is_refusal() {
+                refuse_gateway(servers, address).await.map_err(|error| vec![error])?;
+            }
+            refused.push(error);
+        }
+        Err(self.with_hint(refused))
+    }
+
+    fn with_hint(&self, mut refused: Vec<Unanswered>) -> Vec<Unanswered> {
         let is_silent = |it: &Unanswered| it.status.is_none() && Denial::of(&it.reason).is_none();
         if let Some(error) = refused.last_mut().filter(|error| is_silent(error)) {
             let source = self.source;
             error.reason +=
                 &format!("; {source} must name the HTTP port of a running node, usually 4151");
         }
-        Err(refused)
+        refused
+    }
+
+    /// [`View::of`], with its errors in one line.
+    pub(super) async fn view(&self) -> Result<View, String> {
+        View::of(self).await.map_err(|refused| in_one_line(&refused))
     }
 
     /// The members that the first node sees, and the way to them.
@@ -113,10 +143,8 @@ impl AnyNode {
     ///
     /// No address answers. The text is one line.
     pub(super) async fn members(&self) -> Result<(Servers, Vec<Member>), String> {
-        let servers = self.servers();
-        let view = self.ask::<MembersDocument>(&servers, "/members").await;
-        let (asked, view) = view.map_err(|refused| in_one_line(&refused))?;
-        Ok((reaching(servers, &asked, &view), view.members))
+        let view = self.view().await?;
+        Ok((view.servers().clone(), view.members().to_vec()))
     }
 
     /// The HTTP addresses of the nodes that accept messages: first the one that was asked, then
@@ -144,11 +172,35 @@ impl AnyNode {
         let servers = self.servers();
         let path = format!("/lookup?topic={}", escaped(topic));
         let found = self.ask::<LookupDocument>(&servers, &path).await;
-        match &found.map_err(|refused| in_one_line(&refused))?.1.producers[..] {
-            [] => Err(format!("no node has topic {topic}")),
-            nodes => Ok((servers, nodes.iter().map(Producer::http_address).collect())),
+        let (asked, found) = found.map_err(|refused| in_one_line(&refused))?;
+        let hosts = hosts_of(&servers, &asked, topic, &found).await;
+        if hosts.is_empty() {
+            return Err(format!("no reachable node has topic {topic}"));
+        }
+        Ok((servers, hosts))
+    }
+}
+
+/// The nodes that have `topic`, but that the lookup at `asked` hides.
+pub(super) async fn tombstoned_at(servers: &Servers, asked: &str, topic: &str) -> Vec<String> {
+    tombstoned(&servers.get(asked, "/nodes").await.unwrap_or_default(), topic)
+}
+
+/// The nodes that the lookup at `asked` has `found`, and the tombstoned ones, which have messages
+/// all the same.
+pub(super) async fn hosts_of(
+    servers: &Servers,
+    asked: &str,
+    topic: &str,
+    found: &LookupDocument,
+) -> Vec<String> {
+    let mut hosts = Vec::from_iter(found.producers.iter().map(Producer::http_address));
+    for hidden in tombstoned_at(servers, asked, topic).await {
+        if !hosts.contains(&hidden) {
+            hosts.push(hidden);
         }
     }
+    hosts
 }
 
 /// Sends requests for the node with this `view` to the address at which it was `asked`. That may
@@ -182,28 +234,8 @@ pub(super) fn in_one_line(refused: &[Unanswered]) -> String {
     // No server has the path.
     if refused.iter().all(|refused| refused.reason == "NOT_FOUND") {
         line += "; an nsqd of NSQ knows no other nodes, so name its nsqlookupd";
-        line += "; instead of a gateway, name a node";
     }
     line
-}
-
-/// How long a member that has stopped cleanly is named, in nanoseconds: an hour.
-const LEFT_NAMED_NS: i64 = 3_600_000_000_000;
-
-/// Names the members that have stopped cleanly a short time ago. That is no failure, since they may
-/// have left for good.
-pub(super) fn name_those_that_left(view: &MembersDocument) {
-    let mut seen = BTreeSet::from_iter(view.members.iter().map(|member| &member.node));
-    let since = wall_ns().saturating_sub(LEFT_NAMED_NS);
-    let last_moves = view.moves.iter().filter(|it| seen.insert(&it.node));
-    let left = last_moves.filter(|it| it.what == "left" && it.at > since);
-    let addresses = Vec::from_iter(left.map(|it| plain(&it.gossip_address)));
-    if !addresses.is_empty() {
-        let addresses = listed(&addresses, 5);
-        terminal::err(&format!(
-            "Note: these nodes have stopped within the last hour (gossip address): {addresses}\n"
-        ));
-    }
 }
 
 /// Time after which progress is shown.

@@ -12,17 +12,16 @@ use clap::Parser;
 use grapevine_admin::words::plain;
 use grapevine_net::task::Tasks;
 use grapevine_process::terminal;
-use grapevine_protocol::documents::{Member, MembersDocument};
+use grapevine_protocol::documents::Member;
 use grapevine_remote::down::nodes_up;
 use grapevine_remote::servers::{Servers, Unanswered};
 use http::Method;
 use serde::{Deserialize, Serialize};
 
 use self::fetch::{Fetched, Output, PIECE_TIME_MAX, fetch};
-use super::any_node::{AnyNode, in_one_line, name_those_that_left, reaching};
+use super::any_node::{AnyNode, reaching};
 use super::command_line::{Started, json_line, positive, run};
 use super::members::find;
-use super::replicated::stopped_nodes;
 use super::table::table;
 
 #[derive(Clone, Debug, Parser)]
@@ -68,22 +67,27 @@ pub fn main(mut flags: BackupFlags, names: &[String]) -> Started {
     let output = flags.output.as_deref().map(prepare_output).transpose()?;
     let is_piped = matches!(output, Some(Output::Stdout));
     Ok(run("backup", async {
-        let view = flags.node.ask::<MembersDocument>(&flags.node.servers(), "/members").await;
-        let (asked, view) = view.map_err(|refused| in_one_line(&refused))?;
-        let servers = reaching(flags.node.servers_with_timeout(flags.timeout), &asked, &view);
-        let (nodes, mut failures) = select(&view.members, names)?;
+        let view = flags.node.view().await?;
+        let servers_for = |timeout| {
+            reaching(flags.node.servers_with_timeout(timeout), view.asked(), view.document())
+        };
+        let nodes = select(view.members(), names)?;
         if is_piped && nodes.len() != 1 {
             return Err("-output=- writes one archive, so name one node".to_owned());
         }
+        let mut failures = Vec::new();
         if names.is_empty() {
-            name_those_that_left(&view);
-            let asking = reaching(flags.node.servers(), &asked, &view);
-            let stopped = stopped_nodes(&asking, &view.members).await;
-            failures.extend(stopped.iter().map(|name| format!("{name} is stopped")));
+            view.name_those_that_left().await;
+            for node in view.missing().await.nodes() {
+                failures.push(format!("{} is {}", node.name(), node.cause().words()));
+            }
+        }
+        if nodes.is_empty() && failures.is_empty() {
+            return Err("no member stores messages".to_owned());
         }
         let job = Job {
-            servers,
-            for_pieces: reaching(flags.node.servers_with_timeout(PIECE_TIME_MAX), &asked, &view),
+            servers: servers_for(flags.timeout),
+            for_pieces: servers_for(PIECE_TIME_MAX),
             method: match &output {
                 None if flags.remove => Method::DELETE,
                 _ if flags.existing => Method::GET,
@@ -107,7 +111,7 @@ pub fn main(mut flags: BackupFlags, names: &[String]) -> Started {
         }
         let print = if is_piped { terminal::err } else { terminal::out };
         print(&if flags.node.json { json_line(&done) } else { text(&done) });
-        for member in view.members.iter().filter(|it| it.draining && !it.is_down()) {
+        for member in view.members().iter().filter(|it| it.draining && !it.is_down()) {
             if done.len() > 1 && job.method == Method::POST {
                 let name = member.name();
                 terminal::err(&format!(
@@ -164,21 +168,12 @@ impl Job {
     }
 }
 
-/// The nodes to ask, and a failure for each one that is meant but down.
-fn select(members: &[Member], names: &[String]) -> Result<(BTreeSet<String>, Vec<String>), String> {
-    let mut nodes = BTreeSet::new();
-    for name in names {
-        nodes.insert(find(members, name, false)?.name());
+/// The nodes to ask: those with these `names`, or else all that are up.
+fn select(members: &[Member], names: &[String]) -> Result<BTreeSet<String>, String> {
+    if names.is_empty() {
+        return Ok(BTreeSet::from_iter(nodes_up(members)));
     }
-    if !names.is_empty() {
-        return Ok((nodes, Vec::new()));
-    }
-    let down = members.iter().filter(|it| it.is_down() && it.producer.http_port > 0);
-    let failures = Vec::from_iter(down.map(|it| format!("{} is down", it.name())));
-    match nodes_up(members) {
-        up if up.is_empty() && failures.is_empty() => Err("no member stores messages".to_owned()),
-        up => Ok((BTreeSet::from_iter(up), failures)),
-    }
+    names.iter().map(|name| find(members, name, false).map(Member::name)).collect()
 }
 
 async fn request(servers: &Servers, method: Method, node: &str) -> Result<Done, String> {

@@ -3,20 +3,22 @@
 use std::io::IsTerminal;
 
 use clap::Parser;
+use grapevine_admin::health::{Cause, MissingNodes};
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
 use grapevine_process::terminal;
-use grapevine_protocol::documents::{LookupDocument, MembersDocument, Producer};
+use grapevine_protocol::documents::LookupDocument;
 use grapevine_remote::change::{ChangeReport, Operation, QueueRequest, Targets};
-use grapevine_remote::down::{APPLIES_LATER, LEFT_OUT, down_nodes, nodes_up};
+use grapevine_remote::down::{LEFT_OUT, errors_of, nodes_up};
 use grapevine_remote::fan_out::split;
 use grapevine_remote::replay::Place;
-use grapevine_remote::servers::{Servers, joined};
+use grapevine_remote::servers::joined;
 
-use super::any_node::{in_one_line, name_those_that_left, reaching};
+use super::any_node::{hosts_of, in_one_line};
 use super::command_line::{Started, run};
 use super::plan::{ChangeFlags, Wording};
 use super::queue::Queue;
+use super::view::{View, note_missing};
 
 const PLACES: &str = "oldest, newest, an age (90m, 2d), yesterday, a time (2026-01-15 08:00), or a \
                       message id";
@@ -94,13 +96,9 @@ impl Change<'_> {
     fn start(&self, command: &str) -> Started {
         let node = &self.flags.node;
         Ok(run(command, async {
-            let (servers, view) = match node.ask(&node.servers(), "/members").await {
-                Ok((asked, view)) => (reaching(node.servers(), &asked, &view), view),
-                // An nsqlookupd of NSQ knows no members.
-                Err(_) => (node.servers(), MembersDocument::default()),
-            };
-            let changed = self.run(&servers, &view).await;
-            name_those_that_left(&view);
+            let view = View::of_any_lookup(node).await?;
+            let changed = self.run(&view).await;
+            view.name_those_that_left().await;
             match changed {
                 Ok(()) => Ok(()),
                 Err(why) => Err(self.queue.explained(why, node).await),
@@ -108,23 +106,28 @@ impl Change<'_> {
         }))
     }
 
-    async fn run(&self, servers: &Servers, view: &MembersDocument) -> Result<(), String> {
+    async fn run(&self, view: &View) -> Result<(), String> {
         let Self { flags, queue, .. } = self;
+        let servers = view.servers();
         let found = flags.node.ask::<LookupDocument>(servers, &queue.lookup()).await;
+        if found.is_err() {
+            note_missing("the search for the topic leaves out", view.missing().await);
+        }
         let (asked, found) = found.map_err(|refused| in_one_line(&refused))?;
-        let hosts = Vec::from_iter(found.producers.iter().map(Producer::http_address));
-        let others = if view.members.is_empty() { hosts.clone() } else { nodes_up(&view.members) };
+        let hosts = hosts_of(servers, &asked, &queue.topic, &found).await;
+        let others =
+            if view.members().is_empty() { hosts.clone() } else { nodes_up(view.members()) };
         let coordinators = [vec![asked], others].concat();
-        let members = view.members.clone();
+        let members = view.members().to_vec();
         let targets = Targets { hosts, coordinators, members, ..Targets::default() };
         let request = queue.request(self.operation).to(self.place.as_ref());
         let report = if flags.dry_run {
             let channel = queue.channel.as_deref();
             let is_named = channel.is_none_or(|name| found.channels.iter().any(|it| it == name));
-            dry_run(request, servers, &targets, is_named).await
+            dry_run(request, view, &targets, is_named).await
         } else {
             if request.drops_messages() && !flags.yes {
-                self.confirm(request, servers, &targets).await?;
+                self.confirm(request, view, &targets).await?;
             }
             request.make(servers, &targets).await
         };
@@ -144,16 +147,15 @@ impl Change<'_> {
     async fn confirm(
         &self,
         request: QueueRequest<'_>,
-        servers: &Servers,
+        view: &View,
         targets: &Targets,
     ) -> Result<(), String> {
-        let (previews, silent) = split(request.preview(servers, &targets.hosts).await);
+        let (previews, silent) = split(request.preview(view.servers(), &targets.hosts).await);
         let previews = Vec::from_iter(previews.into_iter().filter_map(|(at, it)| Some((at, it?))));
-        let mut uncounted = Vec::new();
+        let mut uncounted = MissingNodes::default();
         if !request.is_ephemeral() {
-            let down = down_nodes(&targets.members, APPLIES_LATER);
-            let silent = silent.into_iter().filter(|it| it.status.is_none());
-            uncounted.extend(silent.chain(down).map(|it| it.address));
+            let silent = silent.iter().filter(|it| !it.is_refusal()).map(|it| &it.address);
+            uncounted = view.missing().await.clone().with(Cause::NoAnswer, silent);
         }
         self.flags.confirm_drops(&previews, self.wording(), &uncounted)
     }
@@ -177,7 +179,8 @@ impl Change<'_> {
             if self.operation == Operation::Delete && report.later.is_empty() {
                 flags.say(&format!("{node}: {would}{done}: only its name was left\n"));
             } else {
-                flags.say(&format!("{node}: {would}{done}: no running node has {queue}\n"));
+                let seen = format!("no running node has {queue}, as far as this node sees");
+                flags.say(&format!("{node}: {would}{done}: {seen}\n"));
             }
             changed.push(node);
         }
@@ -190,18 +193,20 @@ impl Change<'_> {
 /// knows the queue.
 async fn dry_run(
     request: QueueRequest<'_>,
-    servers: &Servers,
+    view: &View,
     targets: &Targets,
     is_named: bool,
 ) -> ChangeReport {
-    let (previews, failed) = split(request.preview(servers, &targets.hosts).await);
+    let (previews, failed) = split(request.preview(view.servers(), &targets.hosts).await);
     let done = previews.into_iter().filter_map(|(node, it)| Some((node, it?))).collect();
     let mut report = ChangeReport { done, failed, ..ChangeReport::default() };
+    let missing = view.missing().await;
     if is_named && !request.is_ephemeral() {
         report.accepted_by.extend(targets.coordinators.first().cloned());
-        report.later = down_nodes(&targets.members, "and would apply the change when it is back");
+        report.later = errors_of(missing, "and would apply the change when it is back");
     } else {
-        report.left_out = down_nodes(&targets.members, LEFT_OUT);
+        let may_run = missing.only(|it| matches!(it.cause(), Cause::Down | Cause::CutOff));
+        report.left_out = errors_of(&may_run, LEFT_OUT);
     }
     report
 }

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::any_node::AnyNode;
 use super::command_line::{self, Started};
 use super::table::table;
+use super::view::note_missing;
 
 #[derive(Clone, Debug, Parser)]
 pub struct KeyFlags {
@@ -38,11 +39,13 @@ pub fn main(mut flags: KeyFlags, words: &[String]) -> Started {
     }
     flags.node.check()?;
     Ok(command_line::run("key", async {
-        let (_, members) = flags.node.members().await?;
+        let view = flags.node.view().await?;
+        let members = view.members();
         terminal::out(&match flags.node.json {
-            true => command_line::json_line(&keys(&members)),
-            false => text(&members, &keys(&members)),
+            true => command_line::json_line(&keys(members)),
+            false => text(members, &keys(members)),
         });
+        note_missing("before the next step, check the key file of", view.missing().await);
         Ok(())
     }))
 }

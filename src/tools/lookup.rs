@@ -1,14 +1,20 @@
-//! `grapevine lookup`: which nodes have a topic.
+//! `grapevine lookup`: which nodes have a topic, and which nodes know that.
 
+use grapevine_admin::health::{Cause, MissingNodes};
+use grapevine_admin::sums::{LookupAnswers, LookupRow};
+use grapevine_admin::words::plain;
 use grapevine_process::terminal;
-use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
-use grapevine_remote::servers::escaped;
+use grapevine_protocol::documents::{LookupDocument, Member, MembersDocument, TopicsDocument};
+use grapevine_remote::fan_out::{Timeout, split};
+use grapevine_remote::lookups;
 use serde::Serialize;
 
-use super::any_node::{AnyNode, in_one_line};
+use super::any_node::{AnyNode, in_one_line, tombstoned_at};
 use super::command_line::{self, Started};
+use super::lookup_table::LookupTable;
 use super::queue::Queue;
 use super::table::table;
+use super::view::{View, note, note_missing, partial_lookup};
 
 /// Maximum number of similar names that are shown for an unknown topic.
 const SIMILAR_MAX: usize = 5;
@@ -16,15 +22,17 @@ const SIMILAR_MAX: usize = 5;
 /// Similarity above which a name is shown, from 0 to 1.
 const LIKENESS_MIN: f64 = 0.8;
 
-/// The output of `-json`: nsqlookupd's answer, and the topic.
+/// The output of `-json`: all answers as one in nsqlookupd's format, and each of them.
 #[derive(Debug, Serialize)]
 struct Found<'a> {
     topic: &'a str,
     #[serde(flatten)]
     found: LookupDocument,
+    answers: Vec<LookupRow>,
+    missing: &'a MissingNodes,
 }
 
-/// Prints the nodes. Exit code 1 if no node has the topic.
+/// Prints the nodes. Exit code 1 if no answer names one.
 pub fn main(mut node: AnyNode, words: &[String]) -> Started {
     node.check()?;
     if words.len() != 1 {
@@ -35,27 +43,78 @@ pub fn main(mut node: AnyNode, words: &[String]) -> Started {
 }
 
 async fn look_up(node: &AnyNode, topic: &str) -> Result<(), String> {
-    let servers = node.servers();
-    let path = format!("/lookup?topic={}", escaped(topic));
-    let found = match node.ask(&servers, &path).await {
-        Ok((_, found)) => found,
-        Err(refused) if refused.iter().any(|it| it.reason == "TOPIC_NOT_FOUND") => {
-            LookupDocument::default()
-        }
-        Err(refused) => return Err(in_one_line(&refused)),
-    };
+    let view = View::of_any_lookup(node).await?;
+    let servers = view.servers();
+    let (answers, missing, hidden) = tokio::join!(
+        ask_all(node, &view, topic),
+        view.missing(),
+        tombstoned_at(servers, view.asked(), topic)
+    );
+    let answers = answers?;
+    // A node that is cut off from the first one may have answered for itself.
+    let missing = missing.only(|it| {
+        let is_cut_off = matches!(it.cause(), Cause::CutOff | Cause::Down);
+        !is_cut_off || !answers.has_answer_of(it.name())
+    });
+    let missing = missing.with(Cause::Tombstoned, &hidden);
+
+    let found = answers.combined();
     let is_nowhere = found.producers.is_empty();
     if node.json {
-        terminal::out(&command_line::json_line(&Found { topic, found }));
-    } else if !is_nowhere {
-        terminal::out(&text(topic, &found));
+        let found = Found { topic, found, answers: answers.rows(), missing: &missing };
+        terminal::out(&command_line::json_line(&found));
+    } else {
+        let parts = [(!is_nowhere).then(|| text(topic, &found)), comparison(topic, &answers)];
+        terminal::out(&Vec::from_iter(parts.into_iter().flatten()).join("\n"));
+    }
+    if view.members().is_empty()
+        && let Some(warning) = partial_lookup(servers, view.asked(), topic).await
+    {
+        note(&warning);
     }
     if !is_nowhere {
+        note_missing("this answer leaves out", &missing);
         return Ok(());
     }
-    let topics = node.ask::<TopicsDocument>(&servers, "/topics").await;
-    let topics = topics.map(|(_, document)| document.topics).unwrap_or_default();
-    Err(format!("no node has topic {topic}{}", hint(topic, &topics)))
+
+    view.name_those_that_left().await;
+    let known = servers.get::<TopicsDocument>(view.asked(), "/topics").await.unwrap_or_default();
+    let hint = hint(topic, &known.topics);
+    Err(plain(&match missing.in_words() {
+        Some(nodes) => format!("topic {topic} was not found, but it may be on {nodes}{hint}"),
+        None => format!("no node has topic {topic}{hint}"),
+    }))
+}
+
+/// The answers of the server that was named, and of all members.
+async fn ask_all(node: &AnyNode, view: &View, topic: &str) -> Result<LookupAnswers, String> {
+    let servers = view.servers();
+    let first = lookups::look_up(servers, view.asked(), topic).await;
+    let first = first.map_err(|error| in_one_line(&[error]))?;
+    let is_asked = |it: &&Member| it.node == view.document().node && it.producer.http_port > 0;
+    let name = view.members().iter().find(is_asked).map(Member::name);
+    let mut answers = LookupAnswers::default();
+    answers.add(name.unwrap_or_else(|| view.asked().to_owned()), first);
+
+    // A node that has started during a partition knows only the members of its own side.
+    let others = node.addresses().iter().skip_while(|it| *it != view.asked()).skip(1);
+    let others = Vec::from_iter(others.cloned());
+    let views = servers.get_all::<MembersDocument>(&others, "/members", Timeout::Full).await;
+    let mut members = view.members().to_vec();
+    members.extend(split(views).0.into_iter().flat_map(|(_, view)| view.members));
+    Ok(lookups::compare(servers, &members, topic, answers, Timeout::Full).await)
+}
+
+/// The table of each node's answer. `None` if all agree.
+fn comparison(topic: &str, answers: &LookupAnswers) -> Option<String> {
+    let verdict = answers.verdict()?;
+    let mut table = LookupTable::new("reaches", [topic]);
+    for row in answers.table() {
+        let cells = [row.reached(), row.producers()];
+        let cells = cells.map(|names| Some(names?.iter().map(String::as_str).collect()));
+        table.add(row.node(), cells, &row.reasons());
+    }
+    Some(format!("{verdict}:\n{}", table.text()))
 }
 
 fn text(topic: &str, found: &LookupDocument) -> String {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Parser;
-use grapevine_admin::health::{Absent, Health, NodeHealth, Selection, SurveyedNode};
+use grapevine_admin::health::{Absent, Cause, Health, NodeHealth, Selection, SurveyedNode};
 use grapevine_admin::words::{counted, counted_are, escaped};
 use grapevine_config::did_you_mean;
 use grapevine_process::terminal;
@@ -20,6 +20,7 @@ use super::command_line::{Started, json_line, run};
 use super::plan::{ChangeFlags, Wording, verb};
 use super::replicated::wait_for_repairs;
 use super::table::table;
+use super::view::note_missing;
 
 /// What the refusal `DISK_HANGS` means.
 const DISK_HANGS: &str = "its disk hangs; end the drain when the disk answers again";
@@ -82,9 +83,11 @@ pub(super) fn find<'a>(
             }
             Err(format!("there is no member {name:?}{hint}"))
         }
-        ([one], []) => {
-            Err(format!("{} is {}", one.name(), if is_down { "not down" } else { "down" }))
-        }
+        ([one], []) => Err(format!(
+            "{} is {}",
+            one.name(),
+            if is_down { "not down" } else { "down or unreachable" }
+        )),
         (_, [one]) => Ok(one),
         _ => Err(format!("{} members have this name; name one by its id", named.len())),
     }
@@ -98,11 +101,18 @@ pub fn members(mut change_flags: ChangeFlags, words: &[String]) -> Started {
     };
     change_flags.node.check()?;
     Ok(run("members", async {
-        let (servers, members) = change_flags.node.members().await?;
+        let view = change_flags.node.view().await?;
+        let members = view.members().to_vec();
         if let Some(name) = forgotten {
-            return forget(&change_flags, &servers, &members, name).await;
+            return forget(&change_flags, view.servers(), &members, name).await;
         }
         terminal::out(&if change_flags.node.json { json_line(&members) } else { text(members) });
+        let missing = view.missing().await;
+        let cut_off = missing.only(|it| it.cause() == Cause::CutOff);
+        note_missing(&format!("{} does not reach", view.asked()), &cut_off);
+        let unlisted =
+            missing.only(|it| view.members().iter().all(|member| member.node != it.id()));
+        note_missing("this list leaves out", &unlisted);
         Ok(())
     }))
 }
@@ -162,8 +172,21 @@ async fn forget(
     name: &str,
 ) -> Result<(), String> {
     let mut heard = survey::all_nodes(Vec::new(), members);
-    survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Page).await;
+    survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Full).await;
     let Gone { id, name, cost } = Gone::find(&heard, members, name)?;
+    match heard.iter().find(|it| it.id == id).and_then(|it| it.answer.as_ref()) {
+        // The cluster would then look well, while that node goes on taking messages.
+        Some(Ok(_)) => {
+            return Err(format!(
+                "{name} is running, but is cut off by a network partition; repair the network"
+            ));
+        }
+        Some(Err(silence)) if !silence.is_reached => warn(&[format!(
+            "{name} may only be cut off by a network partition; if it is still running, repair \
+             the network instead"
+        )]),
+        Some(Err(_)) | None => {}
+    }
 
     let nodes = nodes_up(members);
     change_flags.confirm(
@@ -249,8 +272,13 @@ pub fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
     let change_flags = &mut flags.change_flags;
     change_flags.node.check()?;
     Ok(run("drain", async {
-        let (servers, members) = change_flags.node.members().await?;
-        let node = find(&members, name, false)?.name();
+        let view = change_flags.node.view().await?;
+        let servers = view.servers();
+        let members = view.members();
+        let node = find(members, name, false)?.name();
+        if !flags.undo {
+            note_missing("the drain can move no messages to", view.missing().await);
+        }
         let open = Vec::from_iter(members.iter().filter(|it| !it.draining).cloned());
         if !flags.undo && nodes_up(&open) == [&*node] {
             change_flags
@@ -271,11 +299,11 @@ pub fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
             ..SeekDocument::default()
         });
         let step = Step { node: node.clone(), path: path.to_owned(), preview };
-        let made = change_flags.make(&servers, &[step], Wording::Keeping(wording)).await;
+        let made = change_flags.make(servers, &[step], Wording::Keeping(wording)).await;
         made.map_err(|why| why.replace("DISK_HANGS", DISK_HANGS))?;
         if flags.wait && !change_flags.dry_run {
             // Another node may have been forgotten meanwhile, and consumers finish messages.
-            let mut warnings = wait_until_empty(&servers, &node).await?.warnings();
+            let mut warnings = wait_until_empty(servers, &node).await?.warnings();
             warnings.retain(|warning| !first_warnings.contains(warning));
             warn(&warnings);
             change_flags.say(&format!("{node} is empty, and can be stopped.\n"));

@@ -15,6 +15,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::client_flags::ClientFlags;
 use super::command_line::{self, NsqTool, positive};
+use super::view::{note, partial_lookup};
 
 /// The header is repeated after this many polls.
 const HEADER_EVERY: u64 = 25;
@@ -129,9 +130,16 @@ async fn print_rows(flags: &StatFlags) -> Result<(), ExitCode> {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let rows_max = flags.count.map_or(u64::MAX, |count| u64::from(count.unsigned_abs()));
     let mut before = None;
+    let mut warned = Vec::new();
     for poll in 0..=rows_max {
         ticks.tick().await;
-        let found = ask(&servers, flags).await.map_err(|why| command_line::fail(&why))?;
+        let (found, warnings) =
+            tokio::join!(ask(&servers, flags), partial_lookups(&servers, flags));
+        for warning in warnings.iter().filter(|it| !warned.contains(*it)) {
+            note(warning);
+        }
+        warned = warnings;
+        let found = found.map_err(|why| command_line::fail(&why))?;
         let mut text = String::new();
         if poll % HEADER_EVERY == 0 {
             text.push_str(HEADER);
@@ -142,6 +150,15 @@ async fn print_rows(flags: &StatFlags) -> Result<(), ExitCode> {
         command_line::print(text.as_bytes())?;
     }
     Ok(())
+}
+
+/// A warning for each lookup that leaves out nodes, which the sums then lack too.
+async fn partial_lookups(servers: &Servers, flags: &StatFlags) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for lookup in &flags.lookupds {
+        warnings.extend(partial_lookup(servers, lookup, &flags.topic).await);
+    }
+    warnings
 }
 
 /// Sums the channel over all nodes.

@@ -78,16 +78,6 @@ pub fn main(flags: PeekFlags, words: &[String]) -> Started {
     Ok(queue.run("peek", &node, async {
         let (servers, nodes) = node.nodes_of(&queue.topic).await?;
         let mut replies = search(&servers, &nodes, &path).await;
-        for (address, reply) in &mut replies {
-            let Some(error) = reply.as_mut().err().filter(|it| it.reason == "NOT_FOUND") else {
-                continue;
-            };
-            // Every node has `/info`, and no gateway.
-            let info = servers.get::<serde::de::IgnoredAny>(address, "/info").await;
-            if info.is_err_and(|it| it.reason == "NOT_FOUND") {
-                error.reason = "a gateway shows no messages; name a node of the cluster".to_owned();
-            }
-        }
         let has_any = replies.iter().any(|(_, it)| it.as_ref().is_ok_and(has_messages));
         // An id names one message, so it does not matter what other nodes have left out.
         let wants_more = if id.is_empty() { !contains.is_empty() } else { !has_any };

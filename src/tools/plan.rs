@@ -2,7 +2,8 @@
 
 use std::io::IsTerminal;
 
-use grapevine_admin::words::{counted, listed};
+use grapevine_admin::health::MissingNodes;
+use grapevine_admin::words::{counted, listed, plain};
 use grapevine_config::did_you_mean;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::SeekDocument;
@@ -108,7 +109,7 @@ impl ChangeFlags {
         &self,
         previews: &[(String, SeekDocument)],
         wording: Wording,
-        uncounted: &[String],
+        uncounted: &MissingNodes,
     ) -> Result<(), String> {
         let dropped: u64 = previews.iter().map(|(_, it)| it.dropped).sum();
         if dropped == 0 && uncounted.is_empty() {
@@ -121,7 +122,10 @@ impl ChangeFlags {
         };
         let mut risk = format!("this drops {dropped} {what} permanently");
         if !uncounted.is_empty() {
-            risk += &format!(", and those at {}, which cannot be counted", listed(uncounted, 5));
+            let nodes = uncounted.nodes().iter();
+            let nodes = nodes.map(|it| format!("{} ({})", plain(it.name()), it.cause().words()));
+            let nodes = listed(&Vec::from_iter(nodes), 5);
+            risk += &format!(", and those at {nodes}, which cannot be counted");
         }
         self.confirm(&String::from_iter(lines), &risk)
     }
@@ -139,7 +143,7 @@ impl ChangeFlags {
     ) -> Result<(), String> {
         let previews =
             steps.iter().filter_map(|it| Some((it.node.clone(), it.preview.clone().ok()?)));
-        self.confirm_drops(&Vec::from_iter(previews), wording, &[])?;
+        self.confirm_drops(&Vec::from_iter(previews), wording, &MissingNodes::default())?;
         let would = if self.dry_run { "would be " } else { "" };
         let mut changed = Vec::new();
         let mut refused = Vec::new();

@@ -7,12 +7,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use grapevine_admin::health::{Cause, MissingNodes};
 use grapevine_admin::words::{counted, listed, plain};
 use grapevine_config::{POLICY_BYTES_MAX, check_new_policies, read_text};
 use grapevine_process::terminal;
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{Member, PolicyDocument};
-use grapevine_remote::down::{down_nodes, nodes_up};
+use grapevine_remote::down::{errors_of, nodes_up};
 use grapevine_remote::fan_out::{Timeout, split};
 use grapevine_remote::policy_effects::{Depths, Effects, depths};
 use grapevine_remote::servers::Servers;
@@ -22,6 +23,7 @@ use super::any_node::in_one_line;
 use super::command_line::{Started, json_line, no_more, run};
 use super::plan::{ChangeFlags, verb};
 use super::policy_matches::matches;
+use super::view::note_missing;
 
 const DOCUMENT: &str = "/config/policy?format=json";
 
@@ -37,6 +39,8 @@ struct Nodes {
     names: Vec<String>,
     /// Those of this program's version. An older node cannot explain a setting that it lacks.
     of_own_version: Vec<String>,
+    /// The other nodes, which get new policies when they are back.
+    missing: MissingNodes,
 }
 
 /// What the command does with the policies.
@@ -60,11 +64,14 @@ pub fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
     };
     change_flags.node.check()?;
     Ok(run("policy", async {
-        let (servers, members) = change_flags.node.members().await?;
+        let view = change_flags.node.view().await?;
+        let servers = view.servers().clone();
+        let members = view.members();
+        let missing = view.missing().await.clone();
 
         let of_own_version = members.iter().filter(|member| member.producer.version == VERSION);
         let of_own_version = of_own_version.map(Member::name).collect();
-        let nodes = Nodes { servers, names: nodes_up(&members), of_own_version };
+        let nodes = Nodes { servers, names: nodes_up(members), of_own_version, missing };
         let (_, old) = nodes.newest().await?;
         match verb {
             Verb::Get => {
@@ -74,8 +81,10 @@ pub fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
             Verb::Edit => edit(&nodes, &change_flags, &old).await?,
             Verb::Remove => nodes.replace(&change_flags, &old, String::new()).await?,
         }
-        if !matches!(verb, Verb::Get) {
-            for node in down_nodes(&members, "and gets the policies when it is back") {
+        if matches!(verb, Verb::Get) {
+            note_missing("this answer leaves out", &nodes.missing);
+        } else {
+            for node in errors_of(&nodes.missing, "and gets the policies when it is back") {
                 terminal::err(&format!("{node}\n"));
             }
         }
@@ -190,7 +199,9 @@ impl Nodes {
         old: &PolicyDocument,
         new: String,
     ) -> Result<(), String> {
-        let depths = depths(&self.servers, &self.names).await;
+        let (depths, silent) = depths(&self.servers, &self.names).await;
+        let uncounted = self.missing.clone().with(Cause::NoAnswer, &silent);
+        note_missing("the queues and counts below leave out", &uncounted);
         if new == old.text {
             change_flags.say(&matches(&new, &depths));
             change_flags.say("The nodes have these policies already.\n");

@@ -5,14 +5,16 @@ use std::process::ExitCode;
 
 use grapevine_admin::words::{listed, plain};
 use grapevine_config::did_you_mean;
-use grapevine_protocol::documents::{LookupDocument, MembersDocument, TopicsDocument};
+use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_remote::change::{Operation, QueueRequest};
-use grapevine_remote::down::{MESSAGES_LEFT_OUT, down_nodes};
-use grapevine_remote::servers::{escaped, joined, query_of};
+use grapevine_remote::down::{MESSAGES_LEFT_OUT, errors_of};
+use grapevine_remote::lookups::lookup_path;
+use grapevine_remote::servers::{joined, query_of};
 
-use super::any_node::{AnyNode, name_those_that_left};
+use super::any_node::AnyNode;
 use super::command_line::run;
+use super::view::{View, note_missing};
 
 /// Most channels that a hint lists.
 const LISTED_MAX: usize = 5;
@@ -66,12 +68,12 @@ impl Queue {
 
     /// The request for the nodes and channels of the topic.
     pub(super) fn lookup(&self) -> String {
-        format!("/lookup?topic={}", escaped(&self.topic))
+        lookup_path(&self.topic)
     }
 
     /// Runs the `work` of a command on this queue. If it fails and the cluster does not know the
-    /// queue, the error also names the nearest one. It also fails, after the work, if a node is
-    /// down.
+    /// queue, the error also names the nearest one. It also fails, after the work, if a node that
+    /// may have messages is missing.
     pub(super) fn run(
         &self,
         command: &str,
@@ -79,15 +81,15 @@ impl Queue {
         work: impl Future<Output = Result<(), String>>,
     ) -> ExitCode {
         run(command, async {
-            // An nsqlookupd of NSQ knows no members.
-            let view = node.ask::<MembersDocument>(&node.servers(), "/members").await;
-            let view = view.map(|(_, view)| view).unwrap_or_default();
+            let view = View::of_any_lookup(node).await?;
             let mut errors = Vec::new();
             if let Err(why) = work.await {
                 errors.push(self.explained(why, node).await);
             }
-            name_those_that_left(&view);
-            let down = down_nodes(&view.members, MESSAGES_LEFT_OUT);
+            view.name_those_that_left().await;
+            let missing = view.missing().await;
+            note_missing("other nodes have answered for", &missing.only(|it| it.has_handed_over()));
+            let down = errors_of(&missing.only(|it| !it.has_handed_over()), MESSAGES_LEFT_OUT);
             if !down.is_empty() {
                 errors.push(joined(&down));
             }

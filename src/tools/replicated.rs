@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use grapevine_admin::health::{Denial, Kind, Report, Selection, SurveyedNode};
 use grapevine_admin::words::{counted_have, listed};
-use grapevine_protocol::documents::{Member, MembersDocument};
 use grapevine_remote::fan_out::Timeout;
-use grapevine_remote::servers::{Servers, Unanswered};
+use grapevine_remote::servers::Unanswered;
 use grapevine_remote::survey;
 
-use super::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
+use super::any_node::{AnyNode, Progress, check_admitted, in_one_line};
+use super::view::View;
 
 /// Time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -98,18 +98,16 @@ impl Shortfall {
         if !self.away.is_empty() {
             let names = listed(&self.away, NAMES_MAX);
             let verb = if self.away.len() == 1 { "is" } else { "are" };
-            parts.push(format!("{names} {verb} down, stopped or still starting."));
+            parts.push(format!("{names} {verb} down, unreachable, stopped or still starting."));
         }
         parts.join(" ")
     }
 }
 
 async fn poll(any: &AnyNode) -> Result<Shortfall, Vec<Unanswered>> {
-    let servers = any.servers();
-    let (asked, view) = any.ask::<MembersDocument>(&servers, "/members").await?;
-    let servers = reaching(servers, &asked, &view);
-    let mut nodes = survey::all_nodes(Vec::new(), &view.members);
-    survey::ask(&servers, &mut nodes, &Selection::Troubled, Timeout::Page).await;
+    let view = View::of(any).await?;
+    let mut nodes = survey::all_nodes(Vec::new(), view.members());
+    survey::ask(view.servers(), &mut nodes, &Selection::Troubled, Timeout::Page).await;
     check_admitted(&nodes)?;
     Ok(Shortfall::of(&nodes))
 }
@@ -179,13 +177,4 @@ pub(super) async fn wait_for_repairs(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-/// The nodes that the `members` expect back, but do not list: they were stopped without a drain.
-pub(super) async fn stopped_nodes(servers: &Servers, members: &[Member]) -> BTreeSet<String> {
-    let mut nodes = survey::all_nodes(Vec::new(), members);
-    survey::ask(servers, &mut nodes, &Selection::Troubled, Timeout::Page).await;
-    let absent = nodes.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.absent);
-    let unlisted = absent.filter(|absent| !members.iter().any(|it| it.node == absent.node));
-    unlisted.map(|it| it.name_or_id().to_owned()).collect()
 }

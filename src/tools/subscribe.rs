@@ -18,6 +18,7 @@ use super::command_line::{Started, block_on, client_option, ended, stopped, user
 use super::printer::{Format, Printing, temporary_channel};
 use super::queue::Queue;
 use super::tls_probe::requires_tls;
+use super::view::{note, partial_lookup};
 
 /// Most messages that are in flight, as in `nsq_tail`.
 const IN_FLIGHT_MAX: usize = 200;
@@ -91,7 +92,12 @@ async fn sources(
 ) -> Result<(Vec<String>, Vec<String>), String> {
     let mut lookups = node.addresses().to_vec();
     let listed = match node.ask::<NodesDocument>(&node.servers(), "/nodes").await {
-        Ok((_, listed)) => listed.producers,
+        Ok((asked, listed)) => {
+            if let Some(warning) = partial_lookup(&node.servers(), &asked, &queue.topic).await {
+                note(&warning);
+            }
+            listed.producers
+        }
         // A gateway answers only `/lookup`.
         Err(refused) if refused.iter().any(|it| it.status == Some(404)) => {
             let found = node.ask::<LookupDocument>(&node.servers(), &queue.lookup()).await;

@@ -24,7 +24,7 @@ pub fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> String {
             let width = width(column).unwrap_or(0);
             let is_remark = rows[0].get(column).is_none_or(|head| head == BODY);
             if is_remark && line.chars().count() + cell.chars().count() > LINE_CHARS_MAX {
-                line = format!("{}\n{}", line.trim_end(), wrapped(cell));
+                line = format!("{}\n{}", line.trim_end(), wrapped(cell, &row[0]));
                 continue;
             }
             line += &match right(column) {
@@ -38,15 +38,16 @@ pub fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> String {
     text
 }
 
-/// A remark in indented lines.
-fn wrapped(remark: &str) -> String {
+/// A remark in lines that are indented further than the `first_cell` of its row.
+fn wrapped(remark: &str, first_cell: &str) -> String {
+    let indent = &first_cell[..first_cell.len() - first_cell.trim_start().len()];
     let mut lines: Vec<String> = Vec::new();
     for word in remark.split_whitespace() {
         let fits =
             |line: &&mut String| line.chars().count() + word.chars().count() < LINE_CHARS_MAX;
         match lines.last_mut().filter(fits) {
             Some(line) => *line += &format!(" {word}"),
-            None => lines.push(format!("  {word}")),
+            None => lines.push(format!("{indent}  {word}")),
         }
     }
     lines.join("\n")

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Started, json_line, no_more, run};
 use super::table::table;
+use super::view::note_missing;
 
 /// A topic or a channel, summed over its nodes. `-json` prints a list of these.
 #[derive(Debug, Default, Serialize)]
@@ -40,7 +41,7 @@ impl Row {
         if self.nodes == 0 {
             // Its messages may wait on a node that is stopped, so 0 would be a guess.
             counts.clear();
-            note = "on no running node";
+            note = "found on no running node";
         } else if self.channel.is_none() {
             counts.truncate(1);
         }
@@ -83,8 +84,10 @@ impl Rows {
         }
     }
 
-    fn text(&self) -> String {
-        if self.0.is_empty() {
+    fn text(&self, is_whole: bool) -> String {
+        if self.0.is_empty() && !is_whole {
+            return "The reachable nodes have no topics.\n".to_owned();
+        } else if self.0.is_empty() {
             return "There are no topics.\n".to_owned();
         }
         let head = ["queue", "waiting", "in flight", "deferred", "connections", "nodes", ""];
@@ -101,22 +104,23 @@ pub fn main(mut node: AnyNode, words: &[String]) -> Started {
     no_more(words)?;
     node.check()?;
     Ok(run("topics", async {
-        let (servers, members) = node.members().await?;
+        let view = node.view().await?;
+        let servers = view.servers();
         let mut rows = Rows::default();
         // The cluster also knows the names of topics whose nodes are down.
-        let known = node.ask::<TopicsDocument>(&servers, "/topics").await;
+        let known = node.ask::<TopicsDocument>(servers, "/topics").await;
         for topic in known.map_err(|refused| in_one_line(&refused))?.1.topics {
             rows.of(&topic, None);
         }
         let (answers, refused) =
-            split(servers.get_all(&nodes_up(&members), STATS, Timeout::Full).await);
+            split(servers.get_all(&nodes_up(view.members()), STATS, Timeout::Full).await);
         for (_, stats) in &answers {
             rows.add(stats);
         }
         let absent = rows.0.values().filter(|row| row.nodes == 0).map(|row| row.topic.clone());
         for topic in Vec::from_iter(absent) {
             let path = format!("/channels?topic={}", escaped(&topic));
-            let Ok((_, known)) = node.ask::<ChannelsDocument>(&servers, &path).await else { break };
+            let Ok((_, known)) = node.ask::<ChannelsDocument>(servers, &path).await else { break };
             for channel in known.channels {
                 rows.of(&topic, Some(&channel));
             }
@@ -124,11 +128,9 @@ pub fn main(mut node: AnyNode, words: &[String]) -> Started {
         if node.json {
             terminal::out(&json_line(&Vec::from_iter(rows.0.values())));
         } else {
-            terminal::out(&rows.text());
+            terminal::out(&rows.text(refused.is_empty() && view.missing().await.is_empty()));
         }
-        for member in members.iter().filter(|member| member.is_down()) {
-            terminal::err(&format!("{} is down, and is not counted\n", member.name()));
-        }
+        note_missing("this list leaves out", view.missing().await);
         if refused.is_empty() { Ok(()) } else { Err(in_one_line(&refused)) }
     }))
 }

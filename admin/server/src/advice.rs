@@ -52,6 +52,11 @@ const ADVICE: &[(&str, &str, &str)] = &[
     ("EPHEMERAL_HAS_NO_DEAD_LETTERS", "An ephemeral channel has no dead letters", UNCHANGED),
     ("REPEATED_ARG", "The form has two values for one field", UNCHANGED),
     ("NODE_IS_ALIVE", "That node is up", "Only a node that is down can be forgotten."),
+    (
+        "NODE_IS_PARTITIONED",
+        "That node is running, but is cut off by a network partition",
+        "Repair the network. The nodes then reconnect by themselves.",
+    ),
     ("TOPIC_NOT_FOUND", "There is no such topic", DELETED),
     ("CHANNEL_NOT_FOUND", "There is no such channel", DELETED),
     ("NODE_NOT_FOUND", "There is no such node", "It has left, or it was forgotten."),

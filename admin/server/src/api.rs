@@ -11,6 +11,7 @@ use grapevine_admin::sums::{self, TopicSums};
 use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, Query, json, read_body};
 use grapevine_protocol::read_go_json;
+use grapevine_remote::down::{errors_of, missing_nodes};
 use grapevine_remote::fan_out::Timeout;
 use grapevine_remote::servers::{Unanswered, escaped, joined};
 use http::StatusCode;
@@ -59,14 +60,29 @@ fn with_warning<T: Serialize>(document: T, missing: &[Unanswered]) -> Response {
 /// `GET /api/topics`
 pub(super) async fn topics(OnBehalf(admin): OnBehalf, query: Query) -> Answer {
     if query.first("inactive") == Some("true") {
-        let found = admin.inactive().await?;
+        let found = admin.naming_missing(admin.inactive()).await?;
         return Ok(with_warning(BTreeMap::from([("topics", found.value)]), &found.missing));
     }
-    let names = admin.upstreams.topics(Timeout::Full).await?;
+    let names = admin.naming_missing(admin.upstreams.topics(Timeout::Full)).await?;
     Ok(with_warning(BTreeMap::from([("topics", names.value)]), &names.missing))
 }
 
 impl Admin {
+    /// The expected nodes that lookups do not list, so that no request goes to them.
+    async fn not_asked(&self) -> Vec<Unanswered> {
+        let members = self.upstreams.members(Timeout::Page).await;
+        errors_of(&missing_nodes(&self.upstreams.servers, &members).await, "and is left out")
+    }
+
+    /// The result of `asking`, which also names the expected nodes that it has not asked.
+    async fn naming_missing<T>(
+        &self,
+        asking: impl Future<Output = Result<Answers<T>, Failure>>,
+    ) -> Result<Answers<T>, Failure> {
+        let (found, not_asked) = tokio::join!(asking, self.not_asked());
+        Ok(found?.after(not_asked))
+    }
+
     /// Topics that no node has, with the channels that lookups remember.
     async fn inactive(&self) -> Result<Answers<BTreeMap<String, Vec<String>>>, Failure> {
         let names = self.inactive_topics(Timeout::Full).await?;
@@ -168,7 +184,7 @@ fn outcome(report: &Result<Report, Failure>) -> String {
 
 /// `GET /api/topics/<topic>`
 pub(super) async fn topic(OnBehalf(admin): OnBehalf, Path(name): Path<String>) -> Answer {
-    let found = admin.topic(&name, Timeout::Full).await?;
+    let found = admin.naming_missing(admin.topic(&name, Timeout::Full)).await?;
     Ok(with_warning(found.value.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?, &found.missing))
 }
 
@@ -177,13 +193,13 @@ pub(super) async fn channel(
     OnBehalf(admin): OnBehalf,
     Path((topic, name)): Path<(String, String)>,
 ) -> Answer {
-    let found = admin.channel(&topic, &name, Timeout::Full).await?;
+    let found = admin.naming_missing(admin.channel(&topic, &name, Timeout::Full)).await?;
     Ok(with_warning(found.value.ok_or(ApiError::not_found("CHANNEL_NOT_FOUND"))?, &found.missing))
 }
 
 /// `GET /api/nodes`
 pub(super) async fn nodes(OnBehalf(admin): OnBehalf) -> Answer {
-    let nodes = admin.upstreams.nodes(Timeout::Full).await?;
+    let nodes = admin.naming_missing(admin.upstreams.nodes(Timeout::Full)).await?;
     Ok(with_warning(BTreeMap::from([("nodes", nodes.value)]), &nodes.missing))
 }
 
@@ -223,7 +239,8 @@ pub(super) async fn cluster(OnBehalf(admin): OnBehalf) -> Answer {
 /// `GET /api/channels`: the channels of all topics, the worst first.
 pub(super) async fn channels(OnBehalf(admin): OnBehalf, query: Query) -> Answer {
     let Wanted { search, sort, .. } = Wanted::of(&query);
-    let found = Subject::Channels { search, sort }.find(&admin).await?;
+    let mut found = Subject::Channels { search, sort }.find(&admin).await?;
+    found.missing.extend(admin.not_asked().await);
     let Content::Channels { rows, is_truncated } = &found.content else {
         return Err(ApiError::INTERNAL_ERROR.into());
     };
@@ -259,7 +276,7 @@ async fn judged(admin: &Admin, if_unwell: StatusCode) -> Answer {
 
 /// `GET /api/counter`
 pub(super) async fn counter(OnBehalf(admin): OnBehalf) -> Answer {
-    let nodes = admin.upstreams.nodes(Timeout::Full).await?;
+    let nodes = admin.naming_missing(admin.upstreams.nodes(Timeout::Full)).await?;
     let hosts = hosts(&nodes.value);
     let stats = admin.upstreams.stats(&hosts, "&include_clients=false", Timeout::Full).await?;
     let stats = stats.map(|stats| sums::counter(&stats)).after(nodes.missing);

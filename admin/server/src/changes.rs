@@ -1,6 +1,7 @@
 //! Makes changes on several servers, and reports which of them succeeded.
 
 use bytes::Bytes;
+use grapevine_admin::health::{Selection, SurveyedNode};
 use grapevine_admin::pages::Action;
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
@@ -8,7 +9,7 @@ use grapevine_http::{ApiError, LookupSource, Query};
 use grapevine_protocol::documents::{Member, SeekDocument};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_remote::change::{Operation, QueueRequest, Targets};
-use grapevine_remote::down::{MESSAGES_LEFT_OUT, down_nodes};
+use grapevine_remote::down::{MESSAGES_LEFT_OUT, errors_of, missing_nodes};
 use grapevine_remote::fan_out::{Replies, Timeout};
 use grapevine_remote::replay::Place;
 use grapevine_remote::servers::{Unanswered, escaped, query_of};
@@ -310,6 +311,9 @@ impl<'a> Change<'a> {
             Action::Forget if !named.is_down => {
                 return Err(ApiError::bad_request("NODE_IS_ALIVE").into());
             }
+            Action::Forget if is_running(upstreams, named).await => {
+                return Err(ApiError::bad_request("NODE_IS_PARTITIONED").into());
+            }
             Action::Forget => {
                 (others.collect(), format!("/replicas/forget?node={}", escaped(&named.id)))
             }
@@ -418,12 +422,20 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Makes a `change` that only running nodes get. Nodes that are down count as failed.
+/// Whether a member answers, whatever gossip says about it.
+async fn is_running(upstreams: &Upstreams, member: &SurveyedNode) -> bool {
+    let mut asked = [member.clone()];
+    upstreams.survey(&mut asked, &Selection::Troubled).await;
+    asked[0].report().is_some()
+}
+
+/// Makes a `change` that only running nodes get. Missing nodes with messages count as failed.
 async fn without_down_nodes(
     upstreams: &Upstreams,
     change: impl Future<Output = Result<Report, Failure>>,
 ) -> Result<Report, Failure> {
-    let down = down_nodes(&upstreams.members(Timeout::Page).await, MESSAGES_LEFT_OUT);
+    let missing = missing_nodes(&upstreams.servers, &upstreams.members(Timeout::Page).await).await;
+    let down = errors_of(&missing.only(|node| !node.has_handed_over()), MESSAGES_LEFT_OUT);
     match change.await {
         Ok(report) => Ok(Report { failed: [report.failed, down].concat(), ..report }),
         // A node that is down may have what the running ones lack.

@@ -234,7 +234,7 @@ pub(super) async fn policies(visit: Visit, body: Body) -> Response {
                     let mut risk = None;
                     if !is_removal && form.field("warned_of") != checksum {
                         let nodes = Vec::from_iter(found.value.iter().map(|(it, _)| it.clone()));
-                        let depths = depths(&visit.admin.upstreams.servers, &nodes).await;
+                        let (depths, _) = depths(&visit.admin.upstreams.servers, &nodes).await;
                         risk = Effects::of(&newest.text, &text, &depths).risk();
                     }
                     let Some(risk) = risk else {
@@ -244,7 +244,10 @@ pub(super) async fn policies(visit: Visit, body: Body) -> Response {
                         return form.make(change, "/policies").await;
                     };
                     warned_of = Some(checksum.as_str());
-                    (StatusCode::OK, format!("Not saved yet: {risk}. Save again to allow that."))
+                    let uncounted = visit.frame(&found.missing).await.uncounted(None);
+                    let warning = uncounted.map(|text| text + " ").unwrap_or_default();
+                    let why = format!("Not saved yet: {risk}. {warning}Save again to allow that.");
+                    (StatusCode::OK, why)
                 }
             };
             let frame = visit.frame(&found.missing).await;

@@ -4,14 +4,17 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use grapevine_admin::SortOrder;
-use grapevine_admin::health::{Health, Queue, Selection, SurveyedNode, channel_rows};
+use grapevine_admin::health::{Health, MissingNodes, Queue, Selection, SurveyedNode, channel_rows};
 use grapevine_admin::history::{Request, Scope, Span};
 use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
-use grapevine_admin::sums::{self, ClientRow, Cluster, HostStats, MetricSource, TopicRow};
+use grapevine_admin::sums::{
+    self, ClientRow, Cluster, HostStats, LookupAnswers, MetricSource, TopicRow,
+};
 use grapevine_clock::wall_ns;
 use grapevine_http::ApiError;
 use grapevine_protocol::documents::StatsTotals;
 use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::lookups;
 use grapevine_remote::servers::{Unanswered, escaped};
 use grapevine_remote::survey::{self, TOPICS_MAX, topics_of_others};
 use http::StatusCode;
@@ -211,18 +214,26 @@ impl Admin {
     }
 
     async fn topic_page(&self, name: &str) -> Result<Found, Failure> {
-        let (found, queue, publishers) = tokio::join!(
+        let (found, queue, publishers, lookups) = tokio::join!(
             self.topic(name, Timeout::Page),
             self.queue(name, ""),
-            self.publishers(name)
+            self.publishers(name),
+            self.lookup_answers(name)
         );
         let found = or_none(found)?;
         let known = self.known_channels(name, found.value.is_none()).await;
         let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
         let nodes = Vec::from_iter(nodes.map(|node| node.node.clone()));
         let name = name.to_owned();
-        let page = |sums| Content::Topic(TopicPage { name, sums, known, queue, publishers });
+        let page =
+            |sums| Content::Topic(TopicPage { name, sums, known, queue, publishers, lookups });
         Ok(Found::new(found.map(page), nodes))
+    }
+
+    async fn lookup_answers(&self, topic: &str) -> LookupAnswers {
+        let members = self.upstreams.members(Timeout::Page).await;
+        let servers = &self.upstreams.servers;
+        lookups::compare(servers, &members, topic, LookupAnswers::default(), Timeout::Page).await
     }
 
     async fn channel_page(&self, topic: &str, name: &str) -> Result<Found, Failure> {
@@ -294,7 +305,12 @@ impl Admin {
     async fn all_nodes(&self) -> Result<Found, Failure> {
         let mut all = self.upstreams.all_nodes(Timeout::Page).await?;
         self.upstreams.survey(&mut all.value, &Selection::Troubled).await;
-        let health = Arc::new(Health::of(&all.value, &survey::clock()));
+        let mut health = Health::of(&all.value, &survey::clock());
+        if self.upstreams.has_only_nodes() {
+            // Such an admin shows and changes only the nodes that it was given.
+            health.missing = MissingNodes::default();
+        }
+        let health = Arc::new(health);
         let lookups = self.upstreams.lookups().len();
         Ok(Found::plain(all.map(|_| Content::Nodes { health, lookups })))
     }

@@ -77,9 +77,10 @@ impl Visit {
         let (poll, frame, timeline) =
             tokio::join!(admin.polls.at(subject, admin), self.frame(&[]), timeline);
         let missing = poll.found.iter().flat_map(|found| &found.missing);
+        let silent = missing.clone().map(|it| it.address.clone()).collect();
         let missing = missing.map(ToString::to_string).collect();
         let recent = Arc::clone(&poll.recent);
-        (poll, Frame { missing, recent, timeline, json: subject.json(), ..frame })
+        (poll, Frame { missing, silent, recent, timeline, json: subject.json(), ..frame })
     }
 
     /// What a page has around its content.
@@ -93,6 +94,7 @@ impl Visit {
             clock: survey::clock(),
             may_change: self.caller.may_change,
             missing: missing.iter().map(ToString::to_string).collect(),
+            silent: missing.iter().map(|it| it.address.clone()).collect(),
             done: self.query.first("done").and_then(Action::named),
             counts: SeekDocument {
                 again: number("again"),

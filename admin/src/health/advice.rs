@@ -1,8 +1,47 @@
 //! What helps against each kind of trouble. `docs/troubleshooting.md` says it at more length.
 
-use super::Kind;
+use super::{Kind, NodeHealth, NodeState, Trouble};
+
+const IN_PARTITION: &str = "Repair the network first, because the partition may be the cause.";
+
+const MAY_BE_PARTITION: &str =
+    "If the missing nodes are still running, repair the network and do nothing else. Otherwise:";
+
+/// Changes the advice that would be wrong in a network partition. Whoever replaces, forgets or
+/// deletes something then may lose what the other side has.
+pub(super) fn put_network_first(troubles: &mut [Trouble], nodes: &[NodeHealth]) {
+    let is_partitioned = troubles.iter().any(|it| it.kind == Kind::Split);
+    // From one side, a single node that is cut off looks like one that has failed.
+    let may_be_partitioned = nodes.iter().any(|node| node.state == NodeState::Down);
+    for trouble in troubles {
+        if is_partitioned && trouble.kind.may_follow_from_partition() {
+            IN_PARTITION.clone_into(&mut trouble.advice);
+        } else if may_be_partitioned && matches!(trouble.kind, Kind::TooFewNodes | Kind::Alone) {
+            trouble.advice = format!("{MAY_BE_PARTITION} {}", trouble.advice);
+        }
+    }
+}
 
 impl Kind {
+    /// Whether a network partition alone can cause it.
+    pub(crate) const fn may_follow_from_partition(self) -> bool {
+        matches!(
+            self,
+            Self::Down
+                | Self::Stopped
+                | Self::Missing
+                | Self::Seeds
+                | Self::TooFewNodes
+                | Self::AllDraining
+                | Self::Alone
+                | Self::Replicas
+                | Self::HomeWaits
+                | Self::HomeIncomplete
+                | Self::NoConsumer
+                | Self::NoChannel
+        )
+    }
+
     /// What an operator can do, in a sentence or two. [`Trouble`](super::Trouble) fills in `NODE`,
     /// `QUEUE` and `ID`.
     pub const fn advice(self) -> &'static str {
@@ -10,7 +49,12 @@ impl Kind {
             Self::Split => {
                 "Repair the network between the groups. The nodes then reconnect by themselves."
             }
-            Self::Down | Self::Missing | Self::HomeIncomplete => {
+            Self::Down | Self::HomeIncomplete => {
+                "If the node is still running, repair the network. Otherwise start it, or a new \
+                 one at the same address. If nothing will take its place, run \
+                 `grapevine members forget NODE`."
+            }
+            Self::Missing => {
                 "Start the node, or a new one at the same address. If nothing will take its place, \
                  run `grapevine members forget NODE`."
             }

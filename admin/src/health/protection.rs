@@ -49,6 +49,8 @@ fn stored_messages(nodes: &[NodeHealth], stopped: &[Stop]) -> String {
     let only_here = at_stopped_nodes + backlogs.clone().map(|it| it.only_here).sum::<u64>();
     if only_here > 0 {
         format!("{} stored on only one node.", counted_are(only_here, "unfinished message"))
+    } else if nodes.iter().any(|node| !node.state.is_well() && node.backlog.is_none()) {
+        "The messages of the nodes that do not answer are not known.".to_owned()
     } else if backlogs.map(|it| it.unfinished).sum::<u64>() > 0 {
         "Every unfinished message is stored on at least two nodes.".to_owned()
     } else {

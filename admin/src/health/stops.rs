@@ -66,10 +66,14 @@ impl<'a> Stops<'a> {
         })
     }
 
+    /// The stops of nodes that are neither back nor forgotten.
+    pub(super) fn unsettled(&self) -> impl Iterator<Item = &'a Stop> {
+        self.by_node.values().filter(|stop| stop.stage != StopStage::Settled).copied()
+    }
+
     /// The stops of nodes that are no members now.
     fn of_gone_nodes(&self, heard: &[SurveyedNode]) -> impl Iterator<Item = &'a Stop> {
-        let open = self.by_node.values().filter(|stop| stop.stage != StopStage::Settled);
-        open.filter(move |stop| !heard.iter().any(|one| is_of(stop, one))).copied()
+        self.unsettled().filter(move |stop| !heard.iter().any(|one| is_of(stop, one)))
     }
 
     /// The stops of nodes that are no members now, and have messages.

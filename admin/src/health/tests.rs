@@ -355,3 +355,21 @@ fn a_stopped_node_without_messages_is_reported_while_it_is_expected_back() {
     assert!(after_stop(RESTART_SECONDS_MAX - 1, true).is_well, "a restart");
     assert!(after_stop(180, false).is_well, "a node that was drained or replaced");
 }
+
+#[test]
+fn on_one_side_of_a_partition_all_advice_is_about_the_network() {
+    let mut here = missing("b", &["a", "c"]);
+    let Some(Ok(report)) = &mut here.answer else { panic!("a report") };
+    report.troubles.push(OwnTrouble { kind: Kind::TooFewNodes, text: "too few".to_owned() });
+    report.queues.push(Queue { consumers: 0, ..late() });
+    let found = health(&[silent("a", false), here.clone(), silent("c", false)]);
+    assert_eq!(found.troubles.len(), 5);
+    for Trouble { advice, .. } in found.troubles {
+        assert!(advice.starts_with("Repair the network") && !advice.contains('`'), "{advice}");
+    }
+
+    // A firewall that rejects connections cannot be told from nodes that have ended.
+    for trouble in &health(&[silent("a", true), here, silent("c", true)]).troubles[..3] {
+        assert!(trouble.advice.contains("still running, repair the network"), "{trouble:?}");
+    }
+}

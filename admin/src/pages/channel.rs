@@ -64,6 +64,11 @@ pub(super) fn channel(frame: &Frame, page: &ChannelPage, wanted: &Wanted) -> Str
         (frame.trail(&[topic]))
         @match &page.sums {
             Some(sums) => (found(frame, sums, page, wanted)),
+            None if !frame.missing_nodes(Some(topic)).is_empty() => {
+                h1 { (name) }
+                (frame.left_out(Some(topic)))
+                p { "None of the other nodes has this channel." }
+            }
             None if page.is_known => {
                 h1 { (name) }
                 p { "This channel is registered. It will exist on the node that receives the first \
@@ -91,7 +96,7 @@ fn found(frame: &Frame, sums: &ChannelSums, page: &ChannelPage, wanted: &Wanted)
         h1 { (sums.channel_name) (paused(sums.paused)) }
         (head_with(frame, &HEAD, sums, &flow))
         @if frame.may_change { (actions(frame, sums, queue.map_or(0, |it| it.dead))) }
-        (frame.left_out())
+        (frame.left_out_of_sums(Some(&page.topic)))
         div { (latencies(&sums.e2e_processing_latency)) (settings(frame, queue)) }
         div { (blocking(frame, queue)) }
         (history(frame, wanted))
@@ -135,8 +140,8 @@ fn actions(frame: &Frame, sums: &ChannelSums, dead: u64) -> Markup {
             }
             (pause(to, sums.paused))
             details class="ask" { summary { "Replay\u{2026}" } (replay_form(to, "")) }
-            (confirm(to, "empty", "Empty", "the channel", &emptied))
-            (confirm(to, "delete", "Delete", "the channel", &deleted))
+            (confirm(to, "empty", "Empty", "the channel", &frame.with_uncounted(topic, &emptied)))
+            (confirm(to, "delete", "Delete", "the channel", &frame.with_uncounted(topic, &deleted)))
         }
     }
 }

@@ -52,7 +52,7 @@ pub(super) fn channels(
             @if is_truncated { "More than " } (headline(rows.len(), "channel"))
             @if !wanted.search.is_empty() { " found" }
         }
-        (frame.left_out())
+        (frame.left_out_of_sums(None))
         @if rows.is_empty() && wanted.search.is_empty() {
             p { "A channel is created when a consumer subscribes to a topic. Each channel receives \
                 every message of the topic." }

@@ -23,6 +23,7 @@ pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
 pub(super) fn counter(frame: &Frame, totals: Option<&StatsTotals>, nodes: usize) -> String {
     let body = html! {
         h1 { "Messages of all channels on " (counted(nodes, "node")) }
+        (frame.left_out_of_sums(None))
         @match totals {
             Some(totals) => {
                 div class="counter" { (head(frame, &[Metric::Messages], &taken(totals))) }

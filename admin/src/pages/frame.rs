@@ -27,6 +27,8 @@ pub struct Frame {
     pub may_change: bool,
     /// Servers that did not answer, one line each.
     pub missing: Vec<String>,
+    /// The addresses of those servers.
+    pub silent: Vec<String>,
     /// The action that the visitor has just done.
     pub done: Option<Action>,
     /// What that action has done to messages.
@@ -194,10 +196,13 @@ impl Frame {
     /// A notice about the action that the visitor has just done.
     fn done(&self) -> Markup {
         let Some(done) = self.done else { return html! {} };
+        let left_out = self.missing_nodes(None).sentence("This leaves out");
         html! { p class="notice good" role="status" {
             (done.notice(&self.counts))
             @if let Some(later) = Action::later_notice(self.later) { " " b { (later) } }
-            @else if done.asks_each_node() { " " b { (self.without_away("This leaves out")) } }
+            @else if let Some(text) = left_out.filter(|_| done.asks_each_node()) {
+                " " b { (text) }
+            }
         } }
     }
 

@@ -101,9 +101,14 @@ pub fn letters(
             p { "Consumers can read them from "
                 a href=(frame.link(&["topics", &of.topic])) { (of.topic) } "." }
         }
+        (frame.left_out(Some(topic)))
         (filter.form("reason", &["max_attempts", "rejected", "given_up"]))
         @if all == 0 {
-            p { @if filter.is_empty() { "This channel has none." } @else { "None matches." } }
+            p {
+                @if !frame.missing_nodes(Some(topic)).is_empty() { "The other nodes have none." }
+                @else if filter.is_empty() { "This channel has none." }
+                @else { "None matches." }
+            }
         } @else {
             section {
                 h2 { (counted(all, "dead letter")) ", the newest first" }

@@ -1,8 +1,7 @@
 //! Lookups, topics that no node has, and a form for new ones.
 
-use maud::{Markup, html};
+use maud::html;
 
-use super::form::confirm;
 use super::frame::{Frame, Tab};
 use super::list::Wanted;
 use super::topics::new_topic;
@@ -34,12 +33,15 @@ pub(super) fn lookup(
             section {
                 h2 { "Topics without a node: " (count(inactive.len())) }
                 p class="small" {
-                    "Lookups remember these, but no node has them. Consumers with a pattern still \
-                     find them."
+                    "Lookups remember these, but list no node for them. Consumers with a pattern \
+                     still find them. To delete a topic, open its page."
                 }
+                (frame.left_out(None))
                 @if !inactive.is_empty() {
                     ul class="plain" {
-                        @for topic in wanted.part(inactive) { li { (row(frame, topic)) } }
+                        @for topic in wanted.part(inactive) {
+                            li { a href=(frame.link(&["topics", topic])) { (topic) } }
+                        }
                     }
                     (wanted.pager(inactive.len()))
                 }
@@ -47,13 +49,4 @@ pub(super) fn lookup(
         }
     };
     frame.page(Tab::Topics, About::Nothing, "Lookup", &body)
-}
-
-fn row(frame: &Frame, topic: &str) -> Markup {
-    let to = frame.link(&["topics", topic]);
-    let consequence = format!("Lookups forget {topic} and its channels.");
-    html! {
-        a href=(to) { (topic) } " "
-        @if frame.may_change { (confirm(&to, "delete", "Forget", topic, &consequence)) }
-    }
 }

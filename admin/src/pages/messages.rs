@@ -77,6 +77,7 @@ pub fn messages(
         h1 { "Messages of " (if name.is_empty() { topic } else { name }) }
         p { "The first messages in each state on each node. A filter searches all of them. \
             Viewing messages does not consume them." }
+        (frame.left_out(Some(topic)))
         (filter.form("state", &["waiting", "in_flight", "deferred"]))
         section {
             h2 { (some_of(found.len(), all, "message")) }

@@ -62,6 +62,7 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
     columns.extend(frame.may_change.then_some(ACTION));
     let unwell = rows.iter().filter(|it| !it.state.is_well()).count();
     let old = rows.iter().filter(|it| it.row.out_of_date).count();
+    let stopped = health.missing.only(|it| rows.iter().all(|row| row.id != it.id()));
     let body = html! {
         h1 {
             (headline(rows.len(), "node"))
@@ -69,6 +70,7 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
             @if old > 0 { ", " (count(old)) " with an old version" }
         }
         (frame.views_of_nodes("nodes"))
+        div { @if let Some(text) = stopped.sentence("This list leaves out") { p { (text) } } }
         @if rows.is_empty() {
             p { "No nsqd is registered. Each node registers by itself when it starts." }
         } @else { (wanted.list("node", &columns, rows, |it| row(frame, it, lookups))) }
@@ -151,8 +153,8 @@ pub(super) fn state(node: &NodeHealth) -> Markup {
 /// What a visitor must know before a node is forgotten.
 pub(super) fn forgetting(node: &NodeHealth) -> String {
     format!(
-        "Use this for a node that will never return. The other nodes stop waiting for {}, and \
-         rebuild its replicas. {}.",
+        "Use this for a node that will never return, and not for one that is only unreachable. The \
+         other nodes stop waiting for {}, and rebuild its replicas. {}.",
         node.row.address,
         node.cost_of_forgetting()
     )
@@ -164,6 +166,8 @@ pub(super) fn actions(frame: &Frame, node: &NodeHealth) -> Markup {
     let to = &frame.link(&["nodes", name]);
     let unfinished = node.backlog.unwrap_or_default().unfinished;
     match node.state {
+        // It probably runs on the other side.
+        NodeState::Down if frame.is_partitioned() => html! {},
         NodeState::Down => confirm(to, "forget", "Forget", name, &forgetting(node)),
         _ if node.uptime.is_none() || !node.row.is_grapevine() => html! {},
         _ if node.is_draining => button(to, "undrain", "End the drain"),

@@ -52,6 +52,7 @@ pub(super) fn unknown(frame: &Frame, what: &str, advice: &str) -> Markup {
     html! {
         h1 { (what) }
         p { (advice) }
+        (frame.left_out(None))
         form class="search" method="get" action=(frame.link(&["channels"])) {
             label for="q" { "Find a topic or channel" }
             input id="q" name="q" type="search" autocomplete="off";

@@ -18,7 +18,7 @@ const NODES_MAX: usize = 10;
 
 /// The page. `list` has the topics that match the search.
 pub(super) fn overview(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String {
-    let away = frame.away().len();
+    let away = frame.missing_nodes(None).nodes().len();
     let body = html! {
         h1 {
             @if list.all == 0 { "No topics yet" } @else { (counted(list.all, "topic")) }
@@ -30,7 +30,7 @@ pub(super) fn overview(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Stri
                 (plain_head(frame, &TOTALS, totals))
             }
         }
-        (frame.left_out())
+        (frame.left_out_of_sums(None))
         div { @if list.all > 0 { (main_charts(frame, wanted)) } }
         section id="nodes" { @if let Some(health) = &frame.health { (nodes(frame, health)) } }
         (topics(frame, list, wanted))

@@ -40,6 +40,7 @@ pub fn policies(
         h1 { "Policies" }
         p { "Policies set limits, expiry, retention, replicas and dead letters for topics and \
             channels. A queue gets each setting from the first matching policy that has it." }
+        (frame.left_out(None))
         @if let Some(newest) = versions.first().filter(|_| frame.may_change) {
             (editor(frame, newest, draft))
         }

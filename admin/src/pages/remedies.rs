@@ -19,6 +19,9 @@ pub(super) fn remedy(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
     if !frame.may_change {
         return None;
     }
+    if frame.is_partitioned() && trouble.kind.may_follow_from_partition() {
+        return None;
+    }
     match trouble.topic.is_empty() {
         true => for_node(frame, trouble),
         false => for_queue(frame, trouble),
@@ -45,8 +48,8 @@ fn for_node(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
                 consequence: &forgetting(node),
                 yes: "Forget it",
             };
-            let advice = "Start the node, or a new one at the same address. If nothing will take \
-                its place, forget it.";
+            let advice = "If the node is still running, repair the network. Otherwise start it, or \
+                a new one at the same address. If nothing will take its place, forget it.";
             (advice, question.ask())
         }
         Kind::AllDraining => {
@@ -87,7 +90,7 @@ fn for_queue(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
         ),
         Kind::NoConsumer | Kind::NoChannel => (
             "Start a consumer. If nobody needs the messages, delete the queue.",
-            delete(&to, &name),
+            delete(frame, &to, topic, &name),
         ),
         _ => return None,
     };
@@ -106,16 +109,16 @@ fn unblock(to: &str, id: &str) -> Markup {
     .ask()
 }
 
-fn delete(to: &str, name: &str) -> Markup {
+fn delete(frame: &Frame, to: &str, topic: &str, name: &str) -> Markup {
+    let deleted =
+        format!("Deletes {name} with all its messages on every node. This cannot be undone.");
     Question {
         to,
         fields: &[("action", "delete")],
         // The worst trouble is on every page, also on those of other queues.
         label: &format!("Delete {name}"),
         of: "on every node",
-        consequence: &format!(
-            "Deletes {name} with all its messages on every node. This cannot be undone."
-        ),
+        consequence: &frame.with_uncounted(topic, &deleted),
         yes: "Delete it",
     }
     .ask()

@@ -34,6 +34,8 @@ pub fn replay(
 ) -> String {
     let back = frame.link(&["topics", topic, channel]);
     let title = format!("Replay {topic} / {channel} from {place}?");
+    let uncounted = frame.uncounted(Some(topic));
+    let drops_uncounted = uncounted.is_some() && place.trim().eq_ignore_ascii_case("newest");
     let body = html! {
         (frame.trail(&[topic, channel]))
         h1 { (title) }
@@ -47,10 +49,13 @@ pub fn replay(
                     }
                     li { "Messages waiting afterwards: " (count(counts.waiting)) }
                 }
+                @if let Some(warning) = &uncounted { p class="notice bad" { (warning) } }
+                @let drops = drops_uncounted || counts.dropped > 0;
                 form class="actions" method="post" action=(back) {
                     (hidden(&[("action", "seek"), ("to", place)]))
-                    button type="submit" class=[(counts.dropped > 0).then_some("danger")] {
-                        @if counts.dropped == 0 { "Replay" }
+                    button type="submit" class=[drops.then_some("danger")] {
+                        @if drops_uncounted { "Drop all unfinished messages and continue" }
+                        @else if counts.dropped == 0 { "Replay" }
                         @else { "Drop " (counted(counts.dropped, "message")) " and continue" }
                     }
                     a class="button" href=(back) { "Cancel" }

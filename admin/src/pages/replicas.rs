@@ -50,6 +50,7 @@ pub(super) fn replicas(frame: &Frame, found: &Replicas, wanted: &Wanted) -> Stri
     let body = html! {
         (verdict(found))
         (frame.views_of_nodes("copies"))
+        (frame.left_out(None))
         @if !rows.is_empty() {
             (wanted.list("topic", &COLUMNS, rows, |row| table_row(frame, row)))
         }

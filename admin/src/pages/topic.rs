@@ -9,10 +9,13 @@ use super::history::history;
 use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, cells, columns, head, row_head, text};
 use super::outcome::unknown;
+use super::partial::lookup_answers;
 use super::publishers::publishers;
 use super::troubles::About;
 use crate::health::{Queue, TopicHome};
-use crate::sums::{ChannelSums, ClientRow, Key, LatencySums, Metric, MetricSource, TopicSums, row};
+use crate::sums::{
+    ChannelSums, ClientRow, Key, LatencySums, LookupAnswers, Metric, MetricSource, TopicSums, row,
+};
 use crate::words::{count, counted, latency, listed};
 
 /// Metrics of the topic.
@@ -34,6 +37,8 @@ pub struct TopicPage {
     pub queue: Option<Queue>,
     /// The connections that have published to it.
     pub publishers: Vec<ClientRow>,
+    /// What each member answers to its lookup.
+    pub lookups: LookupAnswers,
 }
 
 impl Listed for TopicSums {
@@ -70,6 +75,7 @@ pub(super) fn moving(sums: &TopicSums) -> Vec<(Key, i64)> {
 pub(super) fn topic(frame: &Frame, page: &TopicPage, wanted: &Wanted) -> String {
     let name = &page.name;
     let to = frame.link(&["topics", name]);
+    let is_partial = !frame.missing_nodes(Some(name)).is_empty();
     let body = html! {
         (frame.trail(&[]))
         @match (&page.sums, &page.known) {
@@ -78,14 +84,23 @@ pub(super) fn topic(frame: &Frame, page: &TopicPage, wanted: &Wanted) -> String 
                 h1 { (name) }
                 @if frame.may_change {
                     div class="actions" {
-                        (publish(&to)) (new_channel(&to)) (delete(&to, name, None))
+                        (publish(&to)) (new_channel(&to)) (delete(frame, &to, name, None))
                     }
                 }
+                (frame.left_out(Some(name)))
                 p {
                     "This topic is registered, with " (counted(channels.len(), "channel"))
                     @if !channels.is_empty() { ": " (listed(channels, NAMED_MAX)) }
-                    ". It will exist on the node that receives the first message."
+                    @if is_partial { ". The nodes that are left out may have its messages." }
+                    @else { ". It will exist on the node that receives the first message." }
                 }
+                (lookup_answers(&page.lookups))
+            }
+            (None, None) if is_partial || page.lookups.verdict().is_some() => {
+                h1 { (name) }
+                (frame.left_out(Some(name)))
+                p { "This topic is not known here, but another node may have it." }
+                (lookup_answers(&page.lookups))
             }
             (None, None) => (unknown(frame, name, "No node has this topic. Its first message or \
                 consumer creates it.")),
@@ -102,7 +117,8 @@ fn found(frame: &Frame, to: &str, sums: &TopicSums, page: &TopicPage, wanted: &W
         h1 { (name) (paused(sums.paused)) }
         (head(frame, &HEAD, sums))
         @if frame.may_change { (actions(frame, to, sums, queue.is_some())) }
-        (frame.left_out())
+        (frame.left_out_of_sums(Some(name)))
+        (lookup_answers(&page.lookups))
         div {
             (latencies(&sums.e2e_processing_latency)) (settings(frame, queue))
             @for TopicHome { home, .. } in homes.filter(|it| it.topic == *name) {
@@ -197,6 +213,7 @@ fn actions(frame: &Frame, to: &str, sums: &TopicSums, is_replicated: bool) -> Ma
     };
     let held = counted(sums.depth, "message");
     let emptied = format!("Drops {held} that the topic holds. Its channels keep theirs.");
+    let emptied = frame.with_uncounted(&sums.topic_name, &emptied);
     html! {
         section class="actions" aria-label="Actions on all nodes" {
             (publish(to))
@@ -208,7 +225,7 @@ fn actions(frame: &Frame, to: &str, sums: &TopicSums, is_replicated: bool) -> Ma
             }
             (pause(to, sums.paused))
             (confirm(to, "empty", "Empty", "the topic", &emptied))
-            (delete(to, &sums.topic_name, Some(sums)))
+            (delete(frame, to, &sums.topic_name, Some(sums)))
         }
     }
 }
@@ -237,11 +254,15 @@ fn unfinished(sums: &TopicSums) -> i64 {
     [Metric::Waiting, Metric::InFlight, Metric::Deferred].map(|it| sums.metric(it)).iter().sum()
 }
 
-fn delete(to: &str, name: &str, sums: Option<&TopicSums>) -> Markup {
+fn delete(frame: &Frame, to: &str, name: &str, sums: Option<&TopicSums>) -> Markup {
+    let messages = match sums.map_or(0, unfinished) {
+        0 if frame.uncounted(Some(name)).is_some() => "all their messages".to_owned(),
+        known => counted(known, "unfinished message"),
+    };
+    let deleted = format!("Deletes {name} on every node, with its channels and {messages}.");
     let consequence = format!(
-        "Deletes {name} on every node, with its channels and {}. Consumer connections that will be \
-         closed: {}. This cannot be undone.",
-        counted(sums.map_or(0, unfinished), "unfinished message"),
+        "{} Consumer connections that will be closed: {}. This cannot be undone.",
+        frame.with_uncounted(name, &deleted),
         count(sums.map_or(0, |sums| sums.metric(Metric::Consumers))),
     );
     confirm(to, "delete", "Delete", "the topic", &consequence)

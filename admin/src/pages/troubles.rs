@@ -4,14 +4,11 @@ use maud::{Markup, html};
 
 use super::frame::Frame;
 use super::remedies::{Remedy, remedy};
-use crate::health::{Kind, Level, NodeState, Trouble};
-use crate::words::{counted, listed};
+use crate::health::{Kind, Level, Trouble};
+use crate::words::counted;
 
 /// Most troubles in a list. The pages of channels and nodes have the others.
 const SHOWN_MAX: usize = 12;
-
-/// Most nodes that a sentence names.
-const NODES_MAX: usize = 5;
 
 /// The troubles that a page lists. Of the others it names the worst.
 #[derive(Clone, Copy, Debug)]
@@ -75,33 +72,6 @@ impl Frame {
     pub(super) fn tag_of(&self, topic: &str, channel: Option<&str>) -> Markup {
         let mut all = self.health.iter().flat_map(|health| &health.troubles);
         tag(all.find(|it| it.is_of_queue(topic, channel)).map(|it| it.kind))
-    }
-
-    /// The nodes that are down or cut off. Metrics and changes leave them out.
-    pub(super) fn away(&self) -> Vec<&String> {
-        let nodes = self.health.iter().flat_map(|health| &health.nodes);
-        let away = nodes.filter(|it| matches!(it.state, NodeState::Down | NodeState::CutOff));
-        away.map(|it| &it.row.address).collect()
-    }
-
-    /// A sentence that begins with `start` and names the nodes that are away; empty without any.
-    pub(super) fn without_away(&self, start: &str) -> String {
-        match &self.away()[..] {
-            [] => String::new(),
-            [one] => format!("{start} {one}, which is unreachable."),
-            many => format!(
-                "{start} {}, which are \
-                unreachable.",
-                listed(many.iter().copied(), NODES_MAX)
-            ),
-        }
-    }
-
-    /// Says which nodes the sums of a page lack.
-    pub(super) fn left_out(&self) -> Markup {
-        let text = self.without_away("These statistics leave out");
-        // An element of its own, so that the others keep their places when a node goes.
-        html! { div { @if !text.is_empty() { p class="small" { (text) } } } }
     }
 
     /// The health of the cluster. Its first line is always the worst trouble.

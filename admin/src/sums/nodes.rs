@@ -49,6 +49,11 @@ impl NodeRow {
         self.producer.version.contains("+grapevine")
     }
 
+    /// Whether the node has `topic`, but lookups hide it.
+    pub fn is_tombstoned(&self, topic: &str) -> bool {
+        self.topics.iter().any(|mark| mark.tombstoned && mark.topic == topic)
+    }
+
     /// The topics for which lookups list the node.
     pub fn live_topics(&self) -> impl Iterator<Item = &str> {
         self.topics.iter().filter(|mark| !mark.tombstoned).map(|mark| mark.topic.as_str())
@@ -80,6 +85,14 @@ pub fn nodes(answers: Vec<(String, NodesDocument)>) -> Vec<NodeRow> {
         row.topics.dedup_by(|later, first| later.topic == first.topic);
     }
     finish(rows)
+}
+
+/// The HTTP addresses of the nodes that have `topic`, but that its lookup hides.
+pub fn tombstoned(listed: &NodesDocument, topic: &str) -> Vec<String> {
+    let hides = |node: &&NodeProducer| {
+        node.topics.iter().zip(&node.tombstones).any(|(name, is_set)| *is_set && name == topic)
+    };
+    listed.producers.iter().filter(hides).map(|node| node.producer.http_address()).collect()
 }
 
 /// Marks old versions, and sorts by host.

@@ -88,9 +88,9 @@ pub struct ChangeReport {
     pub lacking: Vec<Unanswered>,
     /// The servers that have refused the change, or have not confirmed it.
     pub failed: Vec<Unanswered>,
-    /// The nodes that are down, and will apply the change when they are back.
+    /// The nodes that are down, cut off or stopped, and will apply the change when they are back.
     pub later: Vec<Unanswered>,
-    /// The nodes that are down, and will not learn of the change.
+    /// The nodes that are down or cut off, and will not learn of the change.
     pub left_out: Vec<Unanswered>,
 }
 

@@ -1,21 +1,32 @@
-//! Which members a request reaches, and which it leaves out because they are down.
+//! Which members a request reaches, and which expected nodes it leaves out.
 
+use grapevine_admin::health::{MissingNodes, Selection};
 use grapevine_protocol::documents::Member;
 
-use crate::servers::Unanswered;
+use crate::fan_out::Timeout;
+use crate::servers::{Servers, Unanswered};
+use crate::survey;
 
-/// The members that are down and may have messages, each once. `consequence` says what that means
-/// for the request. Nobody knows for sure which queues they have, so all of them count.
-pub fn down_nodes(members: &[Member], consequence: &str) -> Vec<Unanswered> {
-    // One of several lookups may be wrong about a node.
-    let is_up = |member: &Member| members.iter().any(|it| it.node == member.node && !it.is_down());
-    let down = members.iter().filter(|it| it.is_down() && it.may_store_messages() && !is_up(it));
-    let mut names = Vec::from_iter(down.map(Member::name));
-    names.sort();
-    names.dedup();
-    let reason = format!("the node is down, {consequence}");
-    let unanswered = |address| Unanswered { address, reason: reason.clone(), status: None };
-    names.into_iter().map(unanswered).collect()
+/// The expected nodes that a view with these `members` leaves out. All members are asked, because
+/// one that has joined lately does not know which nodes were stopped before.
+pub async fn missing_nodes(servers: &Servers, members: &[Member]) -> MissingNodes {
+    let mut heard = survey::all_nodes(Vec::new(), members);
+    survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Page).await;
+    // Slow nodes must not make the view look whole.
+    if heard.iter().all(|one| one.report().is_none()) {
+        survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Full).await;
+    }
+    MissingNodes::of(&heard)
+}
+
+/// An error for each of the `missing` nodes. `consequence` says what that means for the request.
+pub fn errors_of(missing: &MissingNodes, consequence: &str) -> Vec<Unanswered> {
+    let errors = missing.nodes().iter().map(|node| Unanswered {
+        address: node.name().to_owned(),
+        reason: format!("the node is {}, {consequence}", node.cause().words()),
+        status: None,
+    });
+    errors.collect()
 }
 
 /// The HTTP addresses of those `members` that are up and have messages.

@@ -5,6 +5,8 @@
 pub mod change;
 pub mod down;
 pub mod fan_out;
+pub mod gateway;
+pub mod lookups;
 mod members;
 pub mod policy_effects;
 pub mod replay;

@@ -21,10 +21,11 @@ const STOCK_ATTEMPTS_MAX: u16 = 5;
 pub type Depths = BTreeMap<QueueName, u64>;
 
 /// Asks `nodes` for their queues. For those of a node that does not answer, the patterns of the
-/// policies stand in.
-pub async fn depths(servers: &Servers, nodes: &[String]) -> Depths {
+/// policies stand in. Also returns the addresses of such nodes.
+pub async fn depths(servers: &Servers, nodes: &[String]) -> (Depths, Vec<String>) {
     let path = "/stats?format=json&include_clients=false&include_mem=false";
-    let (answers, _) = split(servers.get_all::<StatsDocument>(nodes, path, Timeout::Full).await);
+    let (answers, silent) =
+        split(servers.get_all::<StatsDocument>(nodes, path, Timeout::Full).await);
     let mut depths = Depths::new();
     let mut add = |queue, depth: i64| {
         let sum: &mut u64 = depths.entry(queue).or_default();
@@ -40,7 +41,7 @@ pub async fn depths(servers: &Servers, nodes: &[String]) -> Depths {
     depths.retain(|queue, depth| {
         *depth > 0 || !is_ephemeral(queue.topic()) && !queue.channel().is_some_and(is_ephemeral)
     });
-    depths
+    (depths, silent.into_iter().map(|error| error.address).collect())
 }
 
 /// One setting that gets another value. `None`: it is not set.

@@ -180,6 +180,12 @@ impl Servers {
         Ok((document, age.map(Duration::from_millis)))
     }
 
+    /// The number in the header `name` of the answer at `path`, whatever its status is.
+    pub async fn number_in_header(&self, address: &str, path: &str, name: &str) -> Option<u64> {
+        let answer = self.request(&Method::GET, address, path, &Bytes::new()).await.ok()?;
+        answer.headers.get(name)?.to_str().ok()?.parse().ok()
+    }
+
     /// Sends a POST for `path` to `address`, for example to create a topic. Returns what that has
     /// done to messages, as far as the server says.
     pub async fn post(&self, address: &str, path: &str) -> Result<SeekDocument, Unanswered> {

@@ -9,11 +9,12 @@ use grapevine_admin::health::{
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_clock::wall_ns;
-use grapevine_protocol::documents::Member;
+use grapevine_protocol::documents::{Member, StatsDocument};
 use jiff::tz::TimeZone;
 use tokio::time::{self, Instant};
 
 use crate::fan_out::{Timeout, late, side_by_side};
+use crate::gateway::refuse_gateway;
 use crate::servers::{Servers, Unanswered};
 
 /// Maximum number of topics, counted on each of their nodes, whose statistics are all read at once.
@@ -107,15 +108,9 @@ async fn ask_once(
         let servers = servers.clone();
         let selection = selection.clone();
         let stats = stats.clone();
-        let wait = PAGE_WAITS[usize::from(is_up[&address])];
+        let is_up = is_up[&address];
         async move {
-            let asking = report(&servers, &address, &selection, &stats);
-            match timeout {
-                Timeout::Full => asking.await,
-                _ => {
-                    time::timeout(wait, asking).await.unwrap_or_else(|_| Err(late(&address, wait)))
-                }
-            }
+            in_time(&address, is_up, timeout, report(&servers, &address, &selection, &stats)).await
         }
     });
     let answers = BTreeMap::from_iter(answers.await);
@@ -138,6 +133,20 @@ async fn ask_once(
     }
 }
 
+/// The answer of a member, unless a page would have to wait too long for it.
+pub(crate) async fn in_time<T>(
+    address: &str,
+    is_up: bool,
+    timeout: Timeout,
+    asking: impl Future<Output = Result<T, Unanswered>>,
+) -> Result<T, Unanswered> {
+    if timeout == Timeout::Full {
+        return asking.await;
+    }
+    let wait = PAGE_WAITS[usize::from(is_up)];
+    time::timeout(wait, asking).await.unwrap_or_else(|_| Err(late(address, wait)))
+}
+
 /// The report of a node, and the seconds by which its clock is ahead.
 async fn report(
     servers: &Servers,
@@ -152,9 +161,13 @@ async fn report(
             let ahead = report.now.saturating_sub(asked) as f64 / 1e9;
             Ok((report, ahead.round() as i64))
         }
-        // A stock nsqd.
+        // A stock nsqd, or a gateway.
         Err(error) if error.status == Some(404) => {
-            let mut report = Report::of_stats(servers.get(address, stats).await?);
+            let stats: StatsDocument = servers.get(address, stats).await?;
+            if stats.version.contains("+grapevine") {
+                refuse_gateway(servers, address).await?;
+            }
+            let mut report = Report::of_stats(stats);
             report.found = selection.apply(&mut report.queues);
             Ok((report, 0))
         }

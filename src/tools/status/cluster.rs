@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use grapevine_admin::health::{Health, NodeHealth, NodeState, TopicHome, Trouble};
+use grapevine_admin::health::{
+    Cause, Health, MissingNodes, NodeHealth, NodeState, TopicHome, Trouble,
+};
 use grapevine_protocol::documents::{Member, MembersDocument, StatsDocument};
 use serde::Serialize;
 
@@ -26,6 +28,8 @@ pub(super) struct ClusterDocument {
     /// By topic. In a network partition, a topic has a home on each side.
     pub(super) homes: Vec<TopicHome>,
     pub(super) disagreements: Vec<Disagreement>,
+    /// The expected nodes whose messages are not counted.
+    pub(super) missing: MissingNodes,
 }
 
 #[derive(Debug, Serialize)]
@@ -112,7 +116,14 @@ pub(super) fn document(
     stats_by_node: &StatsByNode,
     disagreements: Vec<Disagreement>,
 ) -> ClusterDocument {
+    // This command asks the nodes on both sides of a partition.
+    let missing = health.missing.only(|it| it.cause() != Cause::CutOff);
+    let asked_nodes = health.nodes.iter().filter(|it| it.row.producer.http_port > 0);
+    let silent =
+        asked_nodes.map(|it| &it.row.address).filter(|it| !stats_by_node.contains_key(*it));
+    let missing = missing.with(Cause::NoAnswer, silent);
     ClusterDocument {
+        missing,
         asked,
         is_well: health.is_well && disagreements.is_empty(),
         survives: health.survives,

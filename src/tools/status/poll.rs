@@ -9,6 +9,7 @@ use grapevine_admin::health::{Health, Selection, SurveyedNode};
 use grapevine_admin::sums;
 use grapevine_protocol::documents::{MembersDocument, NodesDocument};
 use grapevine_remote::fan_out::{Timeout, side_by_side, split};
+use grapevine_remote::gateway::refuse_gateway;
 use grapevine_remote::servers::Servers;
 use grapevine_remote::survey::{self, STATS};
 
@@ -39,6 +40,9 @@ pub(super) async fn poll(
     let (asked, nodes) = nodes.map_err(|refused| in_one_line(&refused))?;
     // An nsqlookupd of NSQ does not have this path.
     let first: MembersDocument = servers.get(&asked, "/members").await.unwrap_or_default();
+    if first.members.is_empty() {
+        refuse_gateway(&servers, &asked).await.map_err(|error| error.to_string())?;
+    }
     let servers = reaching(servers, &asked, &first);
     let mut new = survey::all_nodes(sums::nodes(vec![(asked.clone(), nodes)]), &first.members);
     let mut surveyed = Vec::<SurveyedNode>::new();

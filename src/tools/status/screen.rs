@@ -46,6 +46,9 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     if !cluster.channels.is_empty() {
         text += &format!("\n{}", channels(&cluster.channels));
     }
+    if let Some(sentence) = cluster.missing.sentence("These counts leave out") {
+        text += &format!("\n{}\n", plain(&sentence));
+    }
     if !cluster.homes.is_empty() {
         text += &format!("\n{}", homes(&cluster.homes));
     }
@@ -227,6 +230,7 @@ mod tests {
         let cluster = ClusterDocument {
             asked: "a:1".to_owned(),
             is_well: false,
+            missing: Default::default(),
             survives: String::new(),
             troubles: vec![Trouble {
                 level: Level::Error,

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use grapevine_admin::health::Cause;
 use grapevine_protocol::documents::{LookupDocument, Member, MembersDocument, SeekDocument};
 use tokio::time::Instant;
 
 use super::record::Record;
 use super::{ChangeReport, Operation, QueueRequest, Targets};
 use crate::down::{
-    APPLIES_LATER, LEFT_OUT, MESSAGES_LEFT_OUT, REPLAYS_LATER, down_nodes, nodes_up,
+    APPLIES_LATER, LEFT_OUT, MESSAGES_LEFT_OUT, REPLAYS_LATER, errors_of, missing_nodes, nodes_up,
 };
 use crate::fan_out::{Replies, Timeout, split};
 use crate::servers::{Servers, Unanswered, escaped};
@@ -75,7 +76,7 @@ impl<'a> Rollout<'a> {
     pub(super) async fn run(mut self) -> ChangeReport {
         let operation = self.request.operation;
         self.report.accepted_by.extend(self.record.map(|it| it.coordinator().to_owned()));
-        self.note_down_nodes();
+        self.settle_down_followers();
         // A node that has not answered for its statistics is not waited for a second time.
         let errors = self.previews.values().filter_map(|preview| preview.as_ref().err());
         for error in Vec::from_iter(errors.filter(|it| it.status.is_none()).cloned()) {
@@ -87,6 +88,8 @@ impl<'a> Rollout<'a> {
         }
         self.confirm_at_followers().await;
         self.change_other_hosts().await;
+        // This may wait for nodes that hang, so the running ones get the change first.
+        self.note_missing_nodes().await;
         match operation {
             Operation::Create => self.spread_name().await,
             Operation::Delete => self.delete_bare_name().await,
@@ -105,23 +108,40 @@ impl<'a> Rollout<'a> {
         nodes
     }
 
-    fn note_down_nodes(&mut self) {
+    /// They apply the recorded change by themselves, and must not get nsqd's route as well.
+    fn settle_down_followers(&mut self) {
+        // A new node may have the address of one that is down.
+        let running = nodes_up(self.followers());
+        let down = self.followers().iter().filter(|it| it.is_down()).map(Member::name);
+        self.settled.extend(down.filter(|name| !running.contains(name)));
+    }
+
+    async fn note_missing_nodes(&mut self) {
         // Without a channel, a node that lacks the new topic misses nothing.
         if self.request.operation == Operation::Create && self.request.channel.is_none() {
             return;
         }
-        let is_seek = self.request.operation == Operation::Seek;
-        let later =
-            down_nodes(self.followers(), if is_seek { REPLAYS_LATER } else { APPLIES_LATER });
-        let consequence = if is_seek { MESSAGES_LEFT_OUT } else { LEFT_OUT };
-        let mut left_out = down_nodes(&self.targets.members, consequence);
-        left_out.retain(|down| self.followers().iter().all(|it| it.name() != down.address));
-        // A new node may have the address of one that is down.
-        let running = nodes_up(self.followers());
-        let away = later.iter().map(|it| it.address.clone()).filter(|it| !running.contains(it));
-        self.settled.extend(away);
-        self.report.later = later;
-        self.report.left_out = left_out;
+        let (later, left_out) = match self.request.operation {
+            Operation::Seek => (REPLAYS_LATER, MESSAGES_LEFT_OUT),
+            _ => (APPLIES_LATER, LEFT_OUT),
+        };
+        let followers = self.followers();
+        let following = missing_nodes(self.servers, followers).await;
+        self.report.later.extend(errors_of(&following, later));
+
+        let follows = |id: &str| {
+            followers.iter().any(|it| it.node == id)
+                || following.nodes().iter().any(|it| it.id() == id)
+        };
+        if self.targets.members.iter().all(|member| follows(&member.node)) {
+            return;
+        }
+        let others = missing_nodes(self.servers, &self.targets.members).await;
+        // A change without a record is about an ephemeral queue, which ends with a stop, or about
+        // one that the cluster does not know. It does know the queues of a node that was stopped.
+        let others = others
+            .only(|it| !follows(it.id()) && matches!(it.cause(), Cause::Down | Cause::CutOff));
+        self.report.left_out = errors_of(&others, left_out);
     }
 
     fn note_unconfirmed(&mut self, mut error: Unanswered) {

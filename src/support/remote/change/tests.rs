@@ -44,6 +44,7 @@ impl Node {
         match (method, route) {
             _ if !has_route => NO_ROUTE,
             ("GET", "/members") => (200, &self.view),
+            ("GET", "/health/report") => (200, "{}"),
             ("GET", "/stats") => (200, STATS),
             ("GET", "/lookup") => (200, r#"{"channels":["c"]}"#),
             _ => {
