@@ -168,6 +168,11 @@ impl LookupView {
         (at != u64::MAX).then(|| self.started.elapsed().saturating_sub(Duration::from_nanos(at)))
     }
 
+    /// The number of producers. It changes when a node leaves the view or returns to it.
+    pub fn producer_count(&self) -> usize {
+        self.producers.load().len()
+    }
+
     pub(crate) fn set_topic(&self, topic: &Name, row: Option<TopicRow>) {
         match row {
             Some(row) => {

@@ -21,6 +21,7 @@ use crate::handles::Handles;
 use crate::history::History;
 use crate::http_publishers::HttpPublishers;
 use crate::lookup::LookupServer;
+use crate::lookup::unreachable::Unreachable;
 use crate::peer_reports::PeerReports;
 use crate::registry::Registry;
 
@@ -141,8 +142,10 @@ impl Node {
     }
 
     pub(crate) fn lookup_server(&self) -> LookupServer {
+        let cluster = self.registry.cluster().clone();
         LookupServer {
-            cluster: self.registry.cluster().clone(),
+            unreachable: Unreachable::new(cluster.clone(), Some(Arc::clone(&self.peer_reports))),
+            cluster,
             handles: Arc::clone(&self.handles),
             startup: Arc::clone(self.registry.startup()),
             http_auth: self.http_auth.clone(),

@@ -35,6 +35,7 @@ use crate::Node;
 use crate::gateway::Gateway;
 use crate::gateway::lookups::IfLate;
 use crate::listener::stopped;
+use crate::lookup::unreachable::Unreachable;
 
 /// The HTTP ports of the nodes are not known without `-lookupd-http-address`.
 const NEEDS_LOOKUP: ApiError =
@@ -103,6 +104,8 @@ struct PortState {
     start_time: i64,
     /// For the requests for `/stats` that ask the nodes.
     stats_permits: Semaphore,
+    /// `None` in `grapevine gateway`, which is no member.
+    unreachable: Option<Arc<Unreachable>>,
 }
 
 pub(super) fn api(backend: GatewayBackend, tcp_port: u16, http_port: u16, is_tls: bool) -> Api {
@@ -141,6 +144,7 @@ pub(super) fn api(backend: GatewayBackend, tcp_port: u16, http_port: u16, is_tls
         None => metrics::of_gateway(backend.tls_files.clone()),
     };
     let api = routes.with_state(Arc::new(PortState {
+        unreachable: backend.node.as_ref().map(|node| node.lookup_server().unreachable),
         backend,
         tcp_port,
         http_port,
@@ -200,7 +204,12 @@ async fn lookup(State(state): State<Arc<PortState>>, headers: HeaderMap, query: 
     if state.backend.gateway.is_stopping() {
         return Ok(exiting());
     }
-    Ok(not_stored(&LookupDocument { channels, producers: state.producers(&headers).collect() }))
+    let producers = state.producers(&headers).collect();
+    let mut response = not_stored(&LookupDocument { channels, producers });
+    if let Some(unreachable) = &state.unreachable {
+        unreachable.add_to(&mut response);
+    }
+    Ok(response)
 }
 
 /// With `-nsqd-http-address`, NSQ's `nsq_stat` asks for `/stats` at the address that it finds here.

@@ -18,19 +18,24 @@ use grapevine_protocol::documents::{
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use http::StatusCode;
 
+use super::unreachable::Unreachable;
 use super::watch::{Wait, aged};
 
 /// The state that the handlers share.
 type Source = State<Arc<dyn LookupSource>>;
 
 /// The whole API, as on nsqlookupd's own port.
-pub(crate) fn api(source: Arc<dyn LookupSource>, requires_tls: bool) -> Api {
+pub(crate) fn api(
+    source: Arc<dyn LookupSource>,
+    unreachable: Option<Arc<Unreachable>>,
+    requires_tls: bool,
+) -> Api {
     let ping = async || plain(StatusCode::OK, "OK");
     // nsqlookupd logs each ping, but only a probe is answered without TLS.
     let routes = if requires_tls {
-        view_routes().probe("/ping", ping)
+        view_routes(unreachable).probe("/ping", ping)
     } else {
-        view_routes().get("/ping", ping)
+        view_routes(unreachable).get("/ping", ping)
     };
     routes
         .open()
@@ -45,11 +50,12 @@ pub(crate) fn api(source: Arc<dyn LookupSource>, requires_tls: bool) -> Api {
 }
 
 /// Only the routes that read, for a port whose other paths belong to nsqd.
-pub(crate) fn view(source: Arc<dyn LookupSource>) -> Api {
-    view_routes().with_state(source)
+pub(crate) fn view(source: Arc<dyn LookupSource>, unreachable: Option<Arc<Unreachable>>) -> Api {
+    view_routes(unreachable).with_state(source)
 }
 
-fn view_routes() -> Routes<Arc<dyn LookupSource>> {
+fn view_routes(unreachable: Option<Arc<Unreachable>>) -> Routes<Arc<dyn LookupSource>> {
+    let lookup = move |source, client, query| lookup(source, client, query, unreachable.clone());
     Routes::default()
         .discovery("/lookup", lookup)
         .single_valued(SingleValued::Only(&["wait", "index"]))
@@ -61,10 +67,21 @@ fn view_routes() -> Routes<Arc<dyn LookupSource>> {
         .single_valued(SingleValued::ALL)
 }
 
-async fn lookup(State(source): Source, client: Presence, query: Query) -> Outcome {
+async fn lookup(
+    State(source): Source,
+    client: Presence,
+    query: Query,
+    unreachable: Option<Arc<Unreachable>>,
+) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
     let answer = Wait::of(&query)?.answer(&*source, topic, &client).await;
-    Ok(aged(&*source, answer))
+    let mut response = aged(&*source, answer);
+    match unreachable {
+        Some(counter) if query.first("wait").is_some() => counter.add_to_watch(&mut response),
+        Some(counter) => counter.add_to(&mut response),
+        None => {}
+    }
+    Ok(response)
 }
 
 async fn topics(State(source): Source) -> Response {
@@ -276,7 +293,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_answer_says_how_old_it_is() {
-        let api = api(Arc::new(Names::default()), false);
+        let api = api(Arc::new(Names::default()), None, false);
         for uri in
             ["/lookup?topic=t", "/topics", "/channels?topic=t", "/nodes", "/members", "/debug"]
         {
@@ -287,7 +304,7 @@ mod tests {
     #[tokio::test]
     async fn a_watch_ends_when_the_answer_changes() {
         let source = Arc::new(Names::default());
-        let api = api(source.clone(), false);
+        let api = api(source.clone(), None, false);
         let (status, index, _) = head(&api, "/lookup?topic=t").await;
         assert_eq!((status, index.as_str()), (404, "0"));
         let channels = ["a", "b"];
@@ -320,7 +337,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_watch_is_over_when_its_time_is_up_and_answers_all_the_same() {
-        let api = api(Arc::new(Names::default()), false);
+        let api = api(Arc::new(Names::default()), None, false);
         ask(&api, "POST /channel/create?topic=t&channel=c").await;
         let plain = ask(&api, "GET /lookup?topic=t").await;
         let index = head(&api, "/lookup?topic=t").await.1;
@@ -334,7 +351,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_watch_too_many_is_refused() {
-        let api = api(Arc::new(Names { is_full: true, ..Names::default() }), false);
+        let api = api(Arc::new(Names { is_full: true, ..Names::default() }), None, false);
         let refusal = ask(&api, "GET /lookup?topic=t&wait=1m&index=0").await;
         assert_eq!(refusal, r#"503 {"message":"TOO_MANY_WATCHES"}"#);
         assert!(ask(&api, "GET /lookup?topic=t&index=0").await.starts_with("404 "));
@@ -351,7 +368,7 @@ mod tests {
 
     #[tokio::test]
     async fn names_are_created_listed_and_deleted() {
-        let api = api(Arc::new(Names::default()), false);
+        let api = api(Arc::new(Names::default()), None, false);
         for (line, want) in [
             ("GET /ping", "200 OK"),
             ("GET /topics", r#"200 {"topics":[]}"#),
@@ -376,7 +393,7 @@ mod tests {
 
     #[tokio::test]
     async fn producers_are_shown_with_nsqlookupds_keys_in_its_order() {
-        let api = api(Arc::new(Names::default()), false);
+        let api = api(Arc::new(Names::default()), None, false);
         ask(&api, "POST /channel/create?topic=t&channel=c").await;
         let producer = concat!(
             r#""remote_address":"10.0.0.1:5","hostname":"h\u003c1\u003e","broadcast_address":"b","#,
@@ -397,7 +414,7 @@ mod tests {
     #[tokio::test]
     async fn arguments_are_checked_in_nsqlookupds_order() {
         let source = Arc::new(Names::default());
-        let api = api(source.clone(), false);
+        let api = api(source.clone(), None, false);
         for (line, code) in [
             ("GET /lookup", "MISSING_ARG_TOPIC"),
             ("GET /lookup?Topic=x", "MISSING_ARG_TOPIC"),
@@ -425,7 +442,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_view_alone_changes_nothing() {
-        let api = view(Arc::new(Names::default()));
+        let api = view(Arc::new(Names::default()), None);
         assert!(ask(&api, "GET /topics").await.starts_with("200 "));
         assert!(ask(&api, "POST /topic/create?topic=t").await.starts_with("404 "));
         assert!(ask(&api, "GET /ping").await.starts_with("404 "));

@@ -2,12 +2,14 @@
 
 pub(crate) mod api;
 pub(super) mod tcp;
+pub(crate) mod unreachable;
 pub(super) mod watch;
 
 use std::sync::Arc;
 
 use grapevine_auth::http_auth::HttpAuth;
 
+use self::unreachable::Unreachable;
 use crate::cluster_link::ClusterLink;
 use crate::handles::Handles;
 use crate::startup::Startup;
@@ -16,6 +18,7 @@ use crate::startup::Startup;
 #[derive(Clone)]
 pub(crate) struct LookupServer {
     pub(crate) cluster: ClusterLink,
+    pub(crate) unreachable: Arc<Unreachable>,
     pub(crate) handles: Arc<Handles>,
     /// Lookups wait until the start is over.
     pub(crate) startup: Arc<Startup>,

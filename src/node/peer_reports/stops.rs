@@ -271,6 +271,14 @@ impl Stops {
 }
 
 impl PeerReports {
+    /// The nodes that replication waits for, and those that were stopped with messages.
+    pub(crate) fn expected_back(&self) -> Vec<NodeId> {
+        let absent = self.registry.replication().absent_nodes(self.registry.clock().moment());
+        let table = self.stops.table.lock();
+        let stopped = table.iter().filter(|(_, it)| it.has_messages()).map(|(id, _)| NodeId(*id));
+        stopped.chain(absent.into_iter().map(|it| it.node)).collect()
+    }
+
     /// Reads the table. The other nodes have it too, so a damaged file does not prevent the start.
     pub(crate) fn load_stops(&self) {
         match self.stored_stops() {

@@ -19,6 +19,7 @@ use crate::cluster_link::ClusterLink;
 use crate::handles::Handles;
 use crate::http;
 use crate::listener::Listener;
+use crate::lookup::unreachable::Unreachable;
 use crate::lookup::{LookupServer, tcp};
 use crate::start::listeners::PortConflicts;
 use crate::start::{CLOSE_TIME_MAX, StartError, Stopping};
@@ -57,8 +58,10 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
         ..Producer::default()
     });
     let http_port = http.as_ref().and_then(Listener::port);
+    let cluster = ClusterLink::new(gossip.clone());
     let server = LookupServer {
-        cluster: ClusterLink::new(gossip.clone()),
+        unreachable: Unreachable::new(cluster.clone(), None),
+        cluster,
         handles: Handles::of_process(Arc::default()),
         startup: Arc::new(Startup::default()),
         http_auth: auth_file.as_ref().map(|file| HttpAuth::new(Arc::clone(file), None)),

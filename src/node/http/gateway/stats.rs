@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::IntoResponse as _;
+use grapevine_admin::health::{Stop, StopStage};
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::sockets::host_port;
 use grapevine_net::{Credentials, HttpClient};
@@ -88,7 +89,8 @@ pub(super) async fn stats(State(state): State<Arc<PortState>>, request: Parts) -
     }
     let is_complete = errors.is_empty();
     let failed = errors.into_iter().map(|it| MissingNode { node: it.address, reason: it.reason });
-    let missing = failed.chain(not_asked(&listing, directory.named())).collect();
+    let missing = failed.chain(not_asked(&listing, directory.named()));
+    let missing = missing.chain(stopped(&state.backend, &listing)).collect();
     let mut stats = ClusterStats::of(answers, missing, &filter, state.start_time);
     stats.message = (!is_complete).then_some(NODE_UNREACHABLE.code);
     select_topics(&mut stats.document, &query);
@@ -98,6 +100,16 @@ pub(super) async fn stats(State(state): State<Arc<PortState>>, request: Parts) -
     };
     let status = if is_complete { StatusCode::OK } else { NODE_UNREACHABLE.status };
     Ok((status, response).into_response())
+}
+
+/// The nodes that were stopped with messages. Only a gateway within a node hears of them.
+fn stopped(backend: &GatewayBackend, listing: &Listing) -> Vec<MissingNode> {
+    let Some(node) = &backend.node else { return Vec::new() };
+    let mut stops = node.peer_reports.stops().reports(grapevine_clock::unix_seconds());
+    stops.retain(|stop| stop.stage != StopStage::Settled && stop.only_here > 0);
+    stops.retain(|stop| listing.members.iter().all(|member| member.node != stop.node));
+    let missing = |stop: Stop| MissingNode { node: stop.name, reason: "it is stopped".to_owned() };
+    stops.into_iter().map(missing).collect()
 }
 
 /// Asks the nodes that may have a topic of the filter. No topics are listed for one that drains.
