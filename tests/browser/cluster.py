@@ -85,12 +85,12 @@ class Admin:
 class Cluster:
     """Nodes that know each other."""
 
-    def __init__(self, count=3, has_login=False, has_machines=False):
-        """With `has_machines`, which only one cluster may set, each node has a machine that can be cut off."""
+    def __init__(self, count=3, has_login=False, has_machines=False, first_machine=1):
+        """With `has_machines`, each node has a machine that can be cut off. No two clusters may share their numbers."""
         self._folder = Path(tempfile.mkdtemp(prefix="grapevine-browser-"))
         self.nodes = []
         self.consumers = []
-        self._machines = [machines.Machine(number + 1) for number in range(count)] if has_machines else []
+        self._machines = [machines.Machine(first_machine + number) for number in range(count)] if has_machines else []
         self._auth_file = self._folder / "auth.toml" if has_login else None
         if has_login:
             self._auth_file.write_text(CLIENTS)

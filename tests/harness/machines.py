@@ -40,9 +40,7 @@ def _unshare(namespaces: int, needs: str) -> None:
 def _become_router() -> None:
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
     run_script(["ip", "-batch", "-"], "link set lo up", f"address add {OWN_ADDRESS}/32 dev lo")
-    run_script(
-        ["nft", "-f", "-"], "add table ip router", "add chain ip router cut { type filter hook forward priority 0; }"
-    )
+    run_script(["nft", "-f", "-"], "add table ip router", _add_chain("cut"))
 
 
 def run_script(command: Sequence[str], *lines: str) -> None:
@@ -86,14 +84,21 @@ class Machine:
         self.holder.communicate()
 
 
-def partition(addresses: Sequence[str], only_port: int | None = None) -> None:
-    """Drops the packets between these machines and the others. This process still reaches all of them."""
+def partition(addresses: Sequence[str], only_port: int | None = None, chain: str = "cut") -> None:
+    """Drops the packets between these machines and the others. This process still reaches all of them.
+
+    Tests that share a network each name a `chain` of their own, so that none heals the partition of another.
+    """
     group = f"{{ {', '.join(addresses)} }}"
     directions = [f"ip saddr {group} ip daddr != {group}", f"ip saddr != {group} ip daddr {group}"]
     ports = [""] if only_port is None else [f"th sport {only_port}", f"th dport {only_port}"]
-    rules = [f"add rule ip router cut {direction} {port} drop" for direction in directions for port in ports]
-    run_script(["nft", "-f", "-"], *rules)
+    rules = [f"add rule ip router {chain} {direction} {port} drop" for direction in directions for port in ports]
+    run_script(["nft", "-f", "-"], _add_chain(chain), *rules)
 
 
-def heal() -> None:
-    run_script(["nft", "-f", "-"], "flush chain ip router cut")
+def _add_chain(name: str) -> str:
+    return f"add chain ip router {name} {{ type filter hook forward priority 0; }}"
+
+
+def heal(chain: str = "cut") -> None:
+    run_script(["nft", "-f", "-"], f"flush chain ip router {chain}")
