@@ -8,6 +8,7 @@ use grapevine_clock::unix_seconds;
 use grapevine_config::Options;
 use grapevine_net::sockets::host_port;
 use grapevine_net::tls::TlsFiles;
+use grapevine_process::node_names;
 use grapevine_storage::BackupFiles;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -68,9 +69,14 @@ impl Node {
     ) -> Self {
         let forwarder = Arc::new(Forwarder::new(&registry));
         let handles = Handles::of_process(Arc::clone(registry.data_path().open_files()));
+        let hostname = match node_names::name_of(&options.http_address.to_string()) {
+            // The nodes of `grapevine cluster` stand for machines with those names.
+            Some(name) => name.to_owned(),
+            None => gethostname::gethostname().to_string_lossy().into_owned(),
+        };
         Self {
             start_time: unix_seconds().cast_signed(),
-            hostname: gethostname::gethostname().to_string_lossy().into_owned(),
+            hostname,
             tcp_port: None,
             http_port: None,
             https_port: None,

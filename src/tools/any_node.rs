@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use grapevine_admin::health::{Denial, SurveyedNode};
 use grapevine_admin::sums::tombstoned;
 use grapevine_config::{is_host_port, variable};
+use grapevine_process::node_names::with_names;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{
     LookupDocument, Member, MembersDocument, NodesDocument, Producer,
@@ -273,8 +274,9 @@ impl Progress {
     /// As [`say`](Self::say), for a wait that may need the operator. The log of a script gets it
     /// too.
     pub(super) fn report(&mut self, what: &str) {
+        let what = with_names(what);
         if self.is_terminal {
-            return self.say(what);
+            return self.say(&what);
         }
         if Instant::now() >= self.report_at {
             self.report_at = Instant::now() + REPORT_INTERVAL;

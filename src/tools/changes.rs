@@ -6,6 +6,7 @@ use clap::Parser;
 use grapevine_admin::health::{Cause, MissingNodes};
 use grapevine_clock::wall_ns;
 use grapevine_config::seek_target;
+use grapevine_process::node_names::with_names;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::LookupDocument;
 use grapevine_remote::change::{ChangeReport, Operation, QueueRequest, Targets};
@@ -218,7 +219,7 @@ async fn dry_run(
 /// A node has failed, or will not learn of the change.
 pub(crate) fn conclude(report: &ChangeReport) -> Result<(), String> {
     if !report.later.is_empty() {
-        terminal::err(&format!("Note: {}\n", joined(&report.later)));
+        terminal::err(&format!("Note: {}\n", with_names(&joined(&report.later))));
     }
     let errors = [&report.failed[..], &report.left_out[..]].concat();
     if errors.is_empty() { Ok(()) } else { Err(in_one_line(&errors)) }

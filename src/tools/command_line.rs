@@ -12,6 +12,7 @@ use grapevine_config::go_flags::{self, FlagError, Words};
 use grapevine_config::one_kind;
 use grapevine_config::values::{boolean, duration, integer};
 use grapevine_process::logging;
+use grapevine_process::node_names::with_names;
 use grapevine_process::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use jiff::Zoned;
@@ -273,7 +274,7 @@ pub fn stopped() -> impl Future<Output = ()> {
 /// Prints the error of a command, if there is one. Returns its exit code.
 pub fn ended(command: &str, result: Result<(), String>) -> ExitCode {
     let Err(why) = result else { return ExitCode::SUCCESS };
-    terminal::err(&format!("grapevine {command}: {}\n", with_advice(&why)));
+    terminal::err(&format!("grapevine {command}: {}\n", with_names(&with_advice(&why))));
     ExitCode::from(EXIT_FAILURE)
 }
 

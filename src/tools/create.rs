@@ -1,5 +1,6 @@
 //! `grapevine create` creates a topic or a channel.
 
+use grapevine_process::node_names::with_names;
 use grapevine_process::terminal;
 use grapevine_remote::change::{Operation, Targets};
 
@@ -39,7 +40,7 @@ async fn create(node: &AnyNode, queue: &Queue) -> Result<(), String> {
         terminal::out(&json_line(&created));
     } else {
         for address in created {
-            terminal::out(&format!("{address}: created {queue}\n"));
+            terminal::out(&with_names(&format!("{address}: created {queue}\n")));
         }
     }
     conclude(&report)

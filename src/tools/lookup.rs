@@ -3,6 +3,7 @@
 use grapevine_admin::health::{Cause, MissingNodes};
 use grapevine_admin::sums::{LookupAnswers, LookupRow};
 use grapevine_admin::words::plain;
+use grapevine_process::node_names::{self, name_of, with_names};
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{LookupDocument, Member, MembersDocument, TopicsDocument};
 use grapevine_remote::fan_out::{Timeout, split};
@@ -111,10 +112,14 @@ fn comparison(topic: &str, answers: &LookupAnswers) -> Option<String> {
     let mut table = LookupTable::new("reaches", [topic]);
     for row in answers.table() {
         let cells = [row.reached(), row.producers()];
-        let cells = cells.map(|names| Some(names?.iter().map(String::as_str).collect()));
-        table.add(row.node(), cells, &row.reasons());
+        let cells = cells.map(|names| Some(names?.iter().map(|it| short_name(it)).collect()));
+        table.add(short_name(row.node()), cells, &with_names(&row.reasons()));
     }
     Some(format!("{verdict}:\n{}", table.text()))
+}
+
+fn short_name(address: &str) -> &str {
+    name_of(address).unwrap_or(address)
 }
 
 fn text(topic: &str, found: &LookupDocument) -> String {
@@ -126,6 +131,12 @@ fn text(topic: &str, found: &LookupDocument) -> String {
     rows.extend(found.producers.iter().map(|producer| {
         vec![producer.tcp_address(), producer.http_address(), producer.version.clone()]
     }));
+    if node_names::all().is_some() {
+        rows[0].insert(0, "node".to_owned());
+        for (row, producer) in rows[1..].iter_mut().zip(&found.producers) {
+            row.insert(0, producer.hostname.clone());
+        }
+    }
     let nodes = match found.producers.len() {
         1 => "1 node has".to_owned(),
         count => format!("{count} nodes have"),

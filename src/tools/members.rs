@@ -6,6 +6,7 @@ use clap::Parser;
 use grapevine_admin::health::{Absent, Cause, Health, NodeHealth, Selection, SurveyedNode};
 use grapevine_admin::words::{counted, counted_are, escaped};
 use grapevine_config::did_you_mean;
+use grapevine_process::node_names::{address_of, with_names};
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MemberState, SeekDocument};
 use grapevine_remote::down::nodes_up;
@@ -59,10 +60,11 @@ pub(super) fn find<'a>(
     name: &str,
     is_down: bool,
 ) -> Result<&'a Member, String> {
+    let address = address_of(name).unwrap_or(name);
     let has_name = |it: &&Member| {
         [&it.node, &it.name(), &it.gossip_address, &it.producer.broadcast_address]
             .iter()
-            .any(|it| *it == name)
+            .any(|it| *it == address)
     };
     let mut named = Vec::from_iter(members.iter().filter(has_name));
     if named.is_empty() {
@@ -148,6 +150,7 @@ impl Gone {
             }
             Err(error) => error,
         };
+        let name = address_of(name).unwrap_or(name);
         if let Some(stop) = health.stopped.iter().find(|it| it.node == name || it.name == name) {
             let cost =
                 format!("{} stored only on its disk", counted_are(stop.only_here, "message"));
@@ -209,7 +212,7 @@ async fn forget(
         && !changed.is_empty()
         && let Some(warning) = wait_for_repairs(&change_flags.node, &name).await?
     {
-        terminal::err(&format!("warning: {warning}\n"));
+        terminal::err(&format!("warning: {}\n", with_names(warning.as_str())));
     }
     change_flags.end(&changed, &refused)
 }
@@ -314,7 +317,7 @@ pub fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
 
 fn warn(warnings: &[String]) {
     for warning in warnings {
-        terminal::err(&format!("warning: {warning}\n"));
+        terminal::err(&format!("warning: {}\n", with_names(warning.as_str())));
     }
 }
 

@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use grapevine_admin::health::MissingNodes;
 use grapevine_admin::words::{counted, listed, plain};
 use grapevine_config::did_you_mean;
+use grapevine_process::node_names::with_names;
 use grapevine_process::terminal;
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_remote::servers::{Servers, Unanswered};
@@ -76,6 +77,11 @@ fn moved(counts: &SeekDocument) -> String {
 impl ChangeFlags {
     /// Prints a line for people. With `-json`, stdout has JSON only.
     pub(super) fn say(&self, text: &str) {
+        self.quote(&with_names(text));
+    }
+
+    /// Prints a line of a user's text for people, without a change.
+    pub(super) fn quote(&self, text: &str) {
         if self.node.json { terminal::err(text) } else { terminal::out(text) }
     }
 
@@ -91,7 +97,7 @@ impl ChangeFlags {
         if !std::io::stdin().is_terminal() {
             return Err(format!("{risk}; -yes allows it"));
         }
-        terminal::err(&format!("{plan}{risk}. Continue? [y/N] "));
+        terminal::err(&with_names(&format!("{plan}{risk}. Continue? [y/N] ")));
         let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
         match answer.trim().to_lowercase().as_str() {
             "y" | "yes" => Ok(()),

@@ -159,7 +159,7 @@ impl Nodes {
         let come = lacking(new, old);
         for (sign, lines) in [('-', &gone), ('+', &come)] {
             for line in lines {
-                change_flags.say(&format!("{sign} {}\n", plain(line)));
+                change_flags.quote(&format!("{sign} {}\n", plain(line)));
             }
         }
         let effects = Effects::of(old, new, depths);

@@ -1,6 +1,7 @@
 //! Tables of text.
 
 use grapevine_admin::words::plain;
+use grapevine_process::node_names::with_names;
 
 /// Most characters in a line, unless names make it longer.
 const LINE_CHARS_MAX: usize = 100;
@@ -12,8 +13,13 @@ pub(super) const BODY: &str = "body";
 /// right. Control characters become blanks, so that a server's text cannot break a line. A cell
 /// without a head is a remark. It goes below its row if it does not fit, as does a message's body.
 pub fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> String {
-    let rows: Vec<Vec<String>> =
+    let mut rows: Vec<Vec<String>> =
         rows.iter().map(|row| row.iter().map(|cell| plain(cell)).collect()).collect();
+    if rows.first().and_then(|head| head.first()).is_some_and(|head| head == "node") {
+        for node in rows.iter_mut().filter_map(|row| row.first_mut()) {
+            *node = with_names(node);
+        }
+    }
     let width = |column: usize| {
         rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max()
     };

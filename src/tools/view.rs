@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use grapevine_admin::health::MissingNodes;
 use grapevine_admin::words::{counted, listed, plain};
 use grapevine_clock::wall_ns;
+use grapevine_process::node_names::{self, NodeNames, with_names};
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MembersDocument, NodesDocument};
 use grapevine_remote::down::missing_nodes;
@@ -25,6 +26,26 @@ const NAMES_MAX: usize = 5;
 /// Most nodes behind an nsqlookupd of NSQ that are asked for their members.
 const ASKED_MAX: usize = 3;
 
+/// The answer to `/members`.
+#[derive(Default, serde::Deserialize)]
+pub(super) struct MembersAnswer {
+    #[serde(flatten)]
+    document: MembersDocument,
+    /// Only the nodes of `grapevine cluster` have these.
+    test_names: Option<NodeNames>,
+}
+
+impl MembersAnswer {
+    /// Returns the members. From now on, this command shows and accepts their names.
+    pub(super) fn adopt_names(self) -> MembersDocument {
+        if let Some(names) = self.test_names {
+            // A server's text must not control the terminal.
+            node_names::install(names.into_iter().map(|(name, at)| (plain(&name), at)).collect());
+        }
+        self.document
+    }
+}
+
 pub(super) struct View {
     asked: String,
     servers: Servers,
@@ -41,7 +62,8 @@ impl View {
     /// No address answers with its members, or a gateway is named.
     pub(super) async fn of(node: &AnyNode) -> Result<Self, Vec<Unanswered>> {
         let servers = node.servers();
-        let (asked, document) = node.ask_no_gateway(&servers, "/members").await?;
+        let (asked, answer) = node.ask_no_gateway::<MembersAnswer>(&servers, "/members").await?;
+        let document = answer.adopt_names();
         let servers = reaching(servers, &asked, &document);
         Ok(Self { asked, servers, document, missing: OnceCell::new() })
     }
@@ -124,7 +146,7 @@ impl View {
 
 /// Prints a remark where it does not disturb the output that scripts read.
 pub(super) fn note(text: &str) {
-    terminal::err(&format!("Note: {}\n", plain(text)));
+    terminal::err(&format!("Note: {}\n", with_names(&plain(text))));
 }
 
 /// Names the `missing` nodes in a note that begins with `start`, if there are any.

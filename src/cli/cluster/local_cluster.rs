@@ -15,7 +15,8 @@ use super::cuts::Cuts;
 use super::folder::Folder;
 use super::local_node::{LocalNode, State};
 use super::lookups::{ANSWER_MAX, Lookups, NodeSet};
-use super::network::Network;
+use super::names::{self, NAMES_VARIABLE};
+use super::network::{Network, PROXY_VARIABLE};
 use super::ports::{Ports, Service};
 use super::setup::Setup;
 
@@ -43,6 +44,8 @@ impl LocalCluster {
         while ports.len() < setup.node_count() {
             ports.push(Ports::free()?);
         }
+        // Commands list nodes by their addresses, so the names follow the order of the ports.
+        ports.sort_by_key(|it| it.address(Service::Http));
         let network = Network::start(&ports).await?;
 
         let key_file = folder.path().join("keys.toml");
@@ -54,12 +57,14 @@ impl LocalCluster {
         ];
         let seeds = setup.seeds().iter().map(|it| ports[*it].address(Service::Gossip)).collect();
 
+        let names = names::variable(setup, &ports);
         let mut nodes = Vec::new();
         for (index, ports) in ports.into_iter().enumerate() {
             let data_path = folder.data_path(index);
             let flags = [own_flags.clone(), setup.flags_of(index, folder.path())?].concat();
-            let proxy = network.proxy_of(index)?;
-            nodes.push(LocalNode::new(setup.name_of(index), ports, data_path, flags, proxy));
+            let environment =
+                vec![(PROXY_VARIABLE, network.proxy_of(index)?), (NAMES_VARIABLE, names.clone())];
+            nodes.push(LocalNode::new(setup.name_of(index), ports, data_path, flags, environment));
         }
         let servers = Servers::new(ANSWER_MAX, ANSWER_MAX).keeping(nodes.len());
         Ok(Self { nodes, seeds, network, folder_handle: folder.handle()?, servers })

@@ -11,7 +11,6 @@ use grapevine_process::terminal;
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 
-use super::network::PROXY_VARIABLE;
 use super::parent;
 use super::ports::{Ports, Service};
 
@@ -50,8 +49,7 @@ pub(super) struct LocalNode {
     data_path: PathBuf,
     /// All flags but those for its addresses, its seeds and its data path.
     flags: Vec<String>,
-    /// The value of [`PROXY_VARIABLE`].
-    proxy: String,
+    environment: Vec<(&'static str, String)>,
     state: State,
     child: Option<Child>,
 }
@@ -62,9 +60,9 @@ impl LocalNode {
         ports: Ports,
         data_path: PathBuf,
         flags: Vec<String>,
-        proxy: String,
+        environment: Vec<(&'static str, String)>,
     ) -> Self {
-        Self { name, ports, data_path, flags, proxy, state: State::Down, child: None }
+        Self { name, ports, data_path, flags, environment, state: State::Down, child: None }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -108,7 +106,7 @@ impl LocalNode {
             .args(Service::ALL.map(|it| format!("-{}={}", it.flag(), self.address(it))))
             .args(seeds.iter().map(|seed| format!("-gossip-seed-address={seed}")))
             .args(&self.flags)
-            .env(PROXY_VARIABLE, &self.proxy)
+            .envs(self.environment.clone())
             .stdout(folder_handle)
             .stderr(log)
             // Keeps Ctrl-C from the node, because this program stops the nodes in order.

@@ -18,6 +18,7 @@ mod folder;
 mod local_cluster;
 mod local_node;
 mod lookups;
+mod names;
 mod network;
 mod parent;
 mod ports;
@@ -49,6 +50,7 @@ pub(super) fn begin_as_child() -> Option<ExitCode> {
     if parent::is_bound() {
         parent::watch();
         network::use_proxy();
+        names::adopt();
     }
     None
 }

@@ -12,6 +12,7 @@ use grapevine_http::{
     Api, ApiError, LookupSource, Outcome, Presence, Query, Routes, SingleValued, empty, json, plain,
 };
 use grapevine_net::MemberAddresses;
+use grapevine_process::node_names;
 use grapevine_protocol::documents::{
     ChannelsDocument, NodesDocument, TopicsDocument, VersionDocument,
 };
@@ -98,7 +99,10 @@ async fn nodes(State(source): Source) -> Response {
 }
 
 async fn members(State(source): Source) -> Response {
-    aged(&*source, json(&source.members()))
+    let Some(names) = node_names::all() else { return aged(&*source, json(&source.members())) };
+    let mut members = serde_json::json!(source.members());
+    members["test_names"] = serde_json::json!(names);
+    aged(&*source, json(&members))
 }
 
 /// Needs only the role `lookup`, because a gateway asks with the secret of any caller.

@@ -1,6 +1,7 @@
 //! What a process needs from the operating system: its log, its terminal, its limits, and systemd.
 
 pub mod logging;
+pub mod node_names;
 pub mod systemd;
 pub mod terminal;
 

@@ -15,6 +15,7 @@ use grapevine_remote::survey::{self, STATS};
 
 use super::cluster::{ClusterDocument, Disagreement, StatsByNode, disagreements, document};
 use crate::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
+use crate::view::MembersAnswer;
 
 /// Time for a change to reach every node.
 const PROPAGATION_TIME: Duration = Duration::from_secs(1);
@@ -39,7 +40,8 @@ pub(super) async fn poll(
     let nodes = any.ask::<NodesDocument>(&servers, "/nodes").await;
     let (asked, nodes) = nodes.map_err(|refused| in_one_line(&refused))?;
     // An nsqlookupd of NSQ does not have this path.
-    let first: MembersDocument = servers.get(&asked, "/members").await.unwrap_or_default();
+    let first: MembersAnswer = servers.get(&asked, "/members").await.unwrap_or_default();
+    let first = first.adopt_names();
     if first.members.is_empty() {
         refuse_gateway(&servers, &asked).await.map_err(|error| error.to_string())?;
     }

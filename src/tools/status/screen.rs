@@ -7,6 +7,7 @@ use grapevine_admin::health::{Kind, Level, NodeState, TopicHome, Trouble};
 use grapevine_admin::words::{counted, counted_are, counted_have, plain};
 use grapevine_broker::DEAD_SUFFIX;
 use grapevine_format::lasted_briefly;
+use grapevine_process::node_names::with_names;
 
 use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus};
 use crate::table::table;
@@ -71,7 +72,7 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
         let products = Vec::from_iter(versions.into_iter().map(product));
         text += &format!(" It runs {}.", products.join(" and "));
     }
-    text + "\n"
+    with_names(&text) + "\n"
 }
 
 /// `Grapevine 0.5.0` or `NSQ 1.3.0`. A node's version begins with that of NSQ, for its clients.

@@ -8,6 +8,7 @@ use grapevine_admin::health::{Denial, Report};
 use grapevine_broker::Policies;
 use grapevine_config::parse_policies;
 use grapevine_format::listed;
+use grapevine_process::node_names::name_of;
 use grapevine_protocol::documents::{Member, PolicyDocument};
 use grapevine_protocol::is_ephemeral;
 use grapevine_remote::fan_out::{Replies, Timeout, side_by_side, split};
@@ -76,7 +77,9 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
     let after = Reading::of_nodes(stats_after, get_all(&servers, &addresses, REPLICAS).await?);
 
     let hosts = members.iter().map(|member| member.producer.broadcast_address.clone());
-    let names = host_names(hosts.collect()).unwrap_or(addresses);
+    let test_names: Option<Vec<String>> =
+        addresses.iter().map(|it| name_of(it).map(str::to_owned)).collect();
+    let names = test_names.or_else(|| host_names(hosts.collect())).unwrap_or(addresses);
     let nodes =
         names.into_iter().zip(options).zip(&members).map(|((name, mut options), member)| {
             options.topology_zone.clone_from(&member.producer.topology_zone);

@@ -1,5 +1,6 @@
 //! `grapevine cluster`: a temporary cluster with faults, which leaves nothing behind.
 
+mod names;
 mod scenarios;
 
 use std::io::Write as _;
