@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use grapevine_admin::words::plain;
 use grapevine_process::terminal;
-use grapevine_tools::table::table;
+use grapevine_tools::lookup_table::LookupTable;
 use serde_json::{Map, Value, json};
 
 use super::local_cluster::LocalCluster;
@@ -77,18 +77,14 @@ impl<'a> Report<'a> {
 
     fn text(&self) -> String {
         let topics = self.lookups.topics();
-        let mut head = vec!["  node".to_owned(), "/nodes".to_owned()];
-        head.extend(topics.keys().map(|topic| format!("/lookup?topic={topic}")));
-        let mut rows = vec![head];
+        let mut table = LookupTable::new("/nodes", topics.keys().map(String::as_str));
         for (index, node) in self.cluster.nodes().iter().enumerate() {
-            let mut row = vec![format!("  {}", node.name())];
             if node.state() == State::Running {
-                row.push(self.cell(self.lookups.members(), index));
-                row.extend(topics.values().map(|answers| self.cell(answers, index)));
+                let columns = std::iter::once(self.lookups.members()).chain(topics.values());
+                table.add(node.name(), columns.map(|answers| self.names(answers, index)), "");
             } else {
-                row.push(format!("({})", node.state().name()));
+                table.add_absent(node.name(), node.state().name());
             }
-            rows.push(row);
         }
 
         let at = self.at.map(|at| format!("At {:.1} s, ", at.as_secs_f64())).unwrap_or_default();
@@ -97,16 +93,8 @@ impl<'a> Report<'a> {
             "{at}{}: the lookups {verdict} after {:.1} s\n{}\n",
             plain(self.event),
             self.waited.as_secs_f64(),
-            table(&rows, |_| false)
+            table.text()
         )
-    }
-
-    fn cell(&self, answers: &Answers, node: usize) -> String {
-        match self.names(answers, node) {
-            None => "(no answer)".to_owned(),
-            Some(names) if names.is_empty() => "-".to_owned(),
-            Some(names) => names.join(" "),
-        }
     }
 
     /// The nodes in the answer of `node`.
