@@ -110,12 +110,21 @@ async fn ask_all(node: &AnyNode, view: &View, topic: &str) -> Result<LookupAnswe
 fn comparison(topic: &str, answers: &LookupAnswers) -> Option<String> {
     let verdict = answers.verdict()?;
     let mut table = LookupTable::new("reaches", [topic]);
-    for row in answers.table() {
+    let mut rows = Vec::from_iter(answers.table());
+    rows.sort_by(|a, b| short_name(a.node()).cmp(short_name(b.node())));
+    for row in rows {
         let cells = [row.reached(), row.producers()];
-        let cells = cells.map(|names| Some(names?.iter().map(|it| short_name(it)).collect()));
+        let cells = cells.map(|names| names.map(sorted_names));
         table.add(short_name(row.node()), cells, &with_names(&row.reasons()));
     }
     Some(format!("{verdict}:\n{}", table.text()))
+}
+
+/// The ports of a test cluster are random, so its addresses are not in the order of its names.
+fn sorted_names<'a>(addresses: impl IntoIterator<Item = &'a String>) -> Vec<&'a str> {
+    let mut names = Vec::from_iter(addresses.into_iter().map(|it| short_name(it)));
+    names.sort_unstable();
+    names
 }
 
 fn short_name(address: &str) -> &str {

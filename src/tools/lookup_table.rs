@@ -38,6 +38,7 @@ impl LookupTable {
         self.rows.push(vec![format!("  {node}"), format!("({state})")]);
     }
 
+    /// The table, with aligned columns.
     pub fn text(&self) -> String {
         table(&self.rows, |_| false)
     }

@@ -276,8 +276,8 @@ impl Gateway {
         tasks.spawn(listener::serve(listener, port, self.handles(), self.stop.subscribe()));
     }
 
-    /// Records a consumer's channel for the cluster, when no node of its topic has answered. Usually
-    /// these nodes do that.
+    /// Records a consumer's channel for the cluster, when no node of its topic has answered.
+    /// Usually these nodes do that.
     fn record_channel(&self, topic: &TopicName, channel: &ChannelName) {
         let queue = Queue::new(topic.clone(), Some(channel.clone()));
         let Some(registry) = self.registry().cloned() else { return };

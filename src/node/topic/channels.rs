@@ -76,7 +76,7 @@ impl<'a> Channels<'a> {
         self.topic.unlocked().await;
     }
 
-    /// Has all nodes of the topic create a channel, because a consumer of the whole cluster uses it.
+    /// Has all nodes of the topic create a channel, because a consumer of all nodes uses it.
     pub(crate) async fn share(self, channel: &ChannelName) {
         let queue = Queue::new(self.topic.name.clone(), Some(channel.clone()));
         if !self.topic.registry.executor().is_unshared(&queue) {

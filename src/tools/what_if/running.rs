@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::{ArgMatches, FromArgMatches as _, Parser as _};
-use grapevine_admin::health::{Denial, Report};
+use grapevine_admin::health::{Denial, MissingNodes, Report};
 use grapevine_broker::Policies;
 use grapevine_config::parse_policies;
 use grapevine_format::listed;
@@ -49,10 +49,12 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
         Some(_) => why,
         None => why + "; without a running cluster, name its config files with --config",
     };
-    let (servers, mut members) = node.members().await.map_err(with_hint)?;
+    let view = node.view().await.map_err(with_hint)?;
+    let servers = view.servers().clone();
+    let mut members = view.members().to_vec();
     members.retain(|member| member.producer.http_port > 0);
     members.sort_by_key(Member::name);
-    let notes = notes_on(&members);
+    let notes = notes_on(&members, view.missing().await);
     members.retain(|member| !member.is_down());
     if members.is_empty() {
         return Err("no node that stores messages is up".to_owned());
@@ -116,19 +118,15 @@ fn all<T>(replies: Replies<T>) -> Result<Vec<T>, String> {
     }
 }
 
-fn notes_on(members: &[Member]) -> Vec<String> {
-    let note = |has: fn(&Member) -> bool, what: &str| {
-        let names = Vec::from_iter(members.iter().filter(|it| has(it)).map(Member::name));
-        (!names.is_empty()).then(|| format!("{what}: {}.", listed(&names, NAMES_SHOWN_MAX)))
-    };
-    let notes = [
-        note(Member::is_down, "Nodes that are down are left out, with their messages"),
-        note(
-            |it| it.draining && !it.is_down(),
-            "Nodes that drain are simulated as if they did not",
-        ),
-    ];
-    notes.into_iter().flatten().collect()
+fn notes_on(members: &[Member], missing: &MissingNodes) -> Vec<String> {
+    let mut notes = Vec::from_iter(missing.sentence("The model leaves out"));
+    let draining = members.iter().filter(|it| it.draining && !it.is_down());
+    let draining = Vec::from_iter(draining.map(Member::name));
+    if !draining.is_empty() {
+        let names = listed(&draining, NAMES_SHOWN_MAX);
+        notes.push(format!("Nodes that drain are simulated as if they did not: {names}."));
+    }
+    notes
 }
 
 /// The topics of all nodes, without their rates and backlogs.
