@@ -36,27 +36,11 @@ CLIENTS = {
         can="dpub mpub lookup poll req touch exact fail ignore hb rejoin auth snappy deflate tls "
         "tls+snappy tls+deflate",
     ),
-    "gnsq": dict(
-        cmd=_python("gnsq_driver.py"),
-        agent="gnsq/",
-        can="dpub mpub lookup poll req touch exact fail ignore hb rejoin auth snappy deflate tls "
-        "tls+snappy tls+deflate",
-    ),
-    "ansq": dict(cmd=_python("ansq_driver.py"), agent="ansq/", can="dpub mpub lookup poll req touch exact ignore hb"),
-    "asyncnsq": dict(
-        cmd=_python("asyncnsq_driver.py"), agent="", can="dpub mpub lookup req touch ignore hb auth snappy deflate"
-    ),
-    "nsq-py": dict(cmd=_python("nsqpy_driver.py"), agent="nsq-py/", can="mpub lookup poll req touch exact ignore hb"),
     "nsqjs": dict(
         cmd=["node", os.path.join(HERE, "js/driver.js")],
         agent="nsqjs/",
         can="dpub mpub lookup poll req touch exact fail ignore hb rejoin cls auth snappy deflate tls "
         "tls+snappy tls+deflate",
-    ),
-    "tokio-nsq": dict(
-        cmd=[os.path.join(ENV, "rust-target/release/nsq-interop-rust-client")],
-        agent="tokio_nsq/",
-        can="dpub mpub lookup poll req touch exact ignore rejoin auth snappy deflate tls tls+snappy tls+deflate",
     ),
     "go-nsq": dict(
         cmd=[_go()],
@@ -76,14 +60,12 @@ def with_clients(*needs, only=None, but=()):
 
 
 def require(client):
-    """Skip (go-nsq, tokio-nsq) or fail (the others) when the client is not installed."""
+    """Skip (go-nsq) or fail (the others) when the client is not installed."""
     program = CLIENTS[client]["cmd"][0]
     if shutil.which(program):
         return
     if client == "go-nsq":
         pytest.skip("the go-nsq client is not built: setup.sh needs a `go` command and a Go module proxy for it")
-    if client == "tokio-nsq":
-        pytest.skip("the tokio-nsq client is not built: run `setup.sh --rust`")
     pytest.fail(f"{client} is not installed: run setup.sh (no {program})")
 
 

@@ -437,10 +437,6 @@ def node_dies(client, new_cluster, rejoin=False):
 
 # --------------------------------------------------------------------------- negotiation
 
-# What the libraries themselves cannot do (see README.md):
-PLAIN_PRODUCER = {"gnsq"}  # its Producer fails on the OK that follows an upgrade
-NO_LARGE_DEFLATE = {"tokio-nsq"}  # never flushes a large incompressible body
-
 
 def negotiate(client, cluster, features, certs=None):
     """features: of tls, snappy, deflate. Both directions, small, compressible and random bodies."""
@@ -448,13 +444,11 @@ def negotiate(client, cluster, features, certs=None):
     node.create_channel(topic, "ch")
     rnd = random.Random(3)
     bodies = ["small", b"compressible " * 20000, rnd.randbytes(200_000), b"\x00" * 70_000, rnd.randbytes(65536)]
-    if client in NO_LARGE_DEFLATE and "deflate" in features:
-        bodies = ["small", b"compressible " * 20000, b"\x00" * 70_000, rnd.randbytes(4000)]
     options = {f: True for f in features if f != "tls"}
     if "tls" in features:
         options["tls"] = {"ca": certs.ca}
     with (
-        Producer(client, node.tcp, **({} if client in PLAIN_PRODUCER else options)) as p,
+        Producer(client, node.tcp, **options) as p,
         Consumer(client, topic, nsqd=[node.tcp], max_in_flight=3, **options) as c,
     ):
         p.ready()
@@ -469,9 +463,8 @@ def negotiate(client, cluster, features, certs=None):
         assert p.mpub(topic, multi) == "OK"
         c.wait_bodies(bodies + multi, timeout=30)
         assert len(c.messages) == len(bodies) + 50, "each message once"
-        if client not in PLAIN_PRODUCER:
-            mine = [x for x in node.producers() for n in x.get("pub_counts") or [] if n["topic"] == topic]
-            assert len(mine) == 1 and all(mine[0][f] == (f in features) for f in ("tls", "snappy", "deflate")), mine
+        mine = [x for x in node.producers() for n in x.get("pub_counts") or [] if n["topic"] == topic]
+        assert len(mine) == 1 and all(mine[0][f] == (f in features) for f in ("tls", "snappy", "deflate")), mine
         drained(node, topic)
 
 

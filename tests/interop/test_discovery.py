@@ -6,7 +6,7 @@ from clients import with_clients
 from rawnsq import V2
 
 
-@with_clients("lookup", but=("ansq", "tokio-nsq"))
+@with_clients("lookup")
 def test_discover(client, cluster3):
     S.discover(client, cluster3)
 
@@ -16,32 +16,32 @@ def test_discover_only_producers(client, cluster3):
     S.discover_only_producers(client, cluster3)
 
 
-@with_clients("poll", but=("gnsq", "nsq-py"))
+@with_clients("poll")
 def test_topic_appears_later(client, cluster3):
     S.topic_appears_later(client, cluster3)
 
 
-@with_clients("poll", but=("tokio-nsq", "ansq"))
+@with_clients("poll")
 def test_node_joins(client, new_cluster):
     S.node_joins(client, new_cluster)
 
 
-@with_clients("poll", but=("nsqjs", "nsq-py"))
+@with_clients("poll", but=("nsqjs",))
 def test_node_dies(client, new_cluster):
     S.node_dies(client, new_cluster)
 
 
-@with_clients("rejoin", but=("gnsq",))
+@with_clients("rejoin")
 def test_node_dies_and_comes_back(client, new_cluster):
     S.node_dies(client, new_cluster, rejoin=True)
 
 
-@with_clients("poll", but=("pynsq", "tokio-nsq"))
+@with_clients("poll", but=("pynsq",))
 def test_two_lookups(client, new_cluster):
     S.two_lookups(client, new_cluster)
 
 
-@with_clients("poll", but=("ansq", "gnsq"))
+@with_clients("poll")
 def test_one_lookup_down(client, cluster3):
     S.one_lookup_down(client, cluster3)
 

@@ -4,7 +4,7 @@ import scenarios as S
 from clients import with_clients
 
 
-@with_clients("snappy", but=("asyncnsq", "gnsq"))
+@with_clients("snappy")
 def test_snappy(client, cluster3):
     S.negotiate(client, cluster3, ["snappy"])
 
@@ -14,7 +14,7 @@ def test_deflate(client, cluster3):
     S.negotiate(client, cluster3, ["deflate"])
 
 
-@with_clients("tls", but=("tokio-nsq",))
+@with_clients("tls")
 def test_tls(client, tls, certs):
     S.negotiate(client, tls, ["tls"], certs)
 
@@ -29,7 +29,7 @@ def test_tls_deflate(client, tls, certs):
     S.negotiate(client, tls, ["tls", "deflate"], certs)
 
 
-@with_clients("auth", but=("tokio-nsq",))
+@with_clients("auth")
 def test_auth(client, authed, auth_server):
     S.auth(client, authed, auth_server)
 

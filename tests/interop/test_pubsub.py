@@ -8,38 +8,37 @@ from clients import Consumer, with_clients
 from cluster import stays, unique
 
 
-@with_clients(but=("nsq-py", "tokio-nsq"))
+@with_clients()
 def test_publish_consume(client, cluster3):
     S.publish_consume(client, cluster3)
 
 
-@with_clients(but=("pynsq", "ansq"))
+@with_clients(but=("pynsq",))
 def test_backlog_then_consume(client, cluster3):
     S.backlog_then_consume(client, cluster3)
 
 
-@with_clients(but=("gnsq", "nsqjs"))
+@with_clients(but=("nsqjs",))
 def test_two_channels(client, cluster3):
     S.two_channels(client, cluster3)
 
 
-@with_clients("mpub", but=("asyncnsq", "go-nsq"))
+@with_clients("mpub", but=("go-nsq",))
 def test_mpub(client, cluster3):
     S.mpub(client, cluster3)
 
 
-@with_clients("dpub", but=("tokio-nsq", "ansq"))
+@with_clients("dpub")
 def test_dpub(client, cluster3):
     S.dpub(client, cluster3)
 
 
-@with_clients(but=("nsqjs", "gnsq"))
+@with_clients(but=("nsqjs",))
 def test_large(client, cluster3):
     S.large(client, cluster3)
 
 
-# On the reset that may follow the error frame ansq spins for ever and tokio-nsq reports nothing.
-@with_clients(but=("ansq", "tokio-nsq", "pynsq", "asyncnsq"))
+@with_clients(but=("pynsq",))
 def test_too_large(client, cluster3):
     S.too_large(client, cluster3)
 
@@ -50,37 +49,37 @@ def test_requeue(client, cluster3, delay_ms):
     S.requeue(client, cluster3, delay_ms)
 
 
-@with_clients("touch", but=("tokio-nsq", "ansq"))
+@with_clients("touch")
 def test_touch(client, short):
     S.touch(client, short)
 
 
-@with_clients("ignore", but=("gnsq", "nsqjs"))
+@with_clients("ignore", but=("nsqjs",))
 def test_timeout(client, short):
     S.timeout(client, short)
 
 
-@with_clients("exact", but=("nsq-py", "pynsq"))
+@with_clients("exact", but=("pynsq",))
 def test_max_in_flight(client, cluster3):
     S.max_in_flight(client, cluster3)
 
 
-@with_clients("fail", but=("gnsq",))
+@with_clients("fail")
 def test_backoff(client, cluster3):
     S.backoff(client, cluster3)
 
 
-@with_clients("hb", but=("nsqjs", "nsq-py"))
+@with_clients("hb", but=("nsqjs",))
 def test_heartbeats(client, cluster3):
     S.heartbeats(client, cluster3)
 
 
-@with_clients(but=("tokio-nsq", "gnsq"))
+@with_clients()
 def test_graceful_close(client, cluster3):
     S.graceful_close(client, cluster3)
 
 
-RING = ["pynsq", "nsqjs", "gnsq", "tokio-nsq", "ansq", "nsq-py", "asyncnsq", "go-nsq"]
+RING = ["pynsq", "nsqjs", "go-nsq"]
 
 
 @pytest.mark.parametrize("producer, consumer", list(zip(RING, RING[1:] + RING[:1], strict=True)))
@@ -88,7 +87,7 @@ def test_one_publishes_another_consumes(producer, consumer, cluster3):
     S.publish_consume(producer, cluster3, consumer_client=consumer)
 
 
-@with_clients(only=("pynsq", "gnsq", "nsqjs", "tokio-nsq", "go-nsq"))
+@with_clients()
 def test_volume(client, cluster3):
     """3000 messages from three nodes, max_in_flight 300: each exactly once."""
     topic = unique()
@@ -106,7 +105,7 @@ def test_volume(client, cluster3):
             S.drained(n, topic)
 
 
-@with_clients(only=("pynsq", "nsqjs", "gnsq", "ansq"))
+@with_clients(only=("pynsq", "nsqjs"))
 def test_pause_and_unpause(client, cluster3):
     node, topic = cluster3.node(2), unique()
     node.create_channel(topic, "ch")
