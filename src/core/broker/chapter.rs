@@ -368,7 +368,7 @@ impl ChapterInfo {
         self.has_less_backlog = false;
 
         // A state without readers keeps all records, so a finished mark must not be its first one.
-        if self.is_retained() {
+        if self.is_retained() || self.has_listed() {
             updates.finished.extend(self.replays.take_unannounced());
         }
         updates

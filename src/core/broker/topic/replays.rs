@@ -52,18 +52,27 @@ impl<D: Disk> Topic<D> {
         self.replays.earlier = marks;
     }
 
-    /// Whether an attached chapter must still get a replay. Without a retention it never does: its
-    /// state would not keep the mark, and each start would replay it again.
+    /// Whether an attached chapter must still get a replay. Without a retention it never does.
     pub fn awaits_replay(&mut self, name: ChapterName, mark: ReplayMark) -> bool {
         let retains = self.retains_in_chapters();
-        let Some(id) = self.logs.id_of(name) else { return false };
-        let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) else {
+        let Some(log) = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id)) else {
             return false;
         };
-        if !retains && !chapter.is_retained() {
+        let Some(chapter) = log.chapter.as_mut() else { return false };
+        // No channel has had any of it, so there is nothing to repeat. Its state cannot keep marks.
+        let is_backlog = chapter.began_as_backlog && log.high_watermark.seq == 0;
+        if is_backlog || !retains && !chapter.is_retained() {
             chapter.replays.skip(mark);
         }
         !chapter.replays.contains(mark)
+    }
+
+    /// Marks an attached chapter, so that it gets a replay from no node.
+    pub fn skip_replay(&mut self, name: ChapterName, mark: ReplayMark) {
+        let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
+        if let Some(chapter) = log.and_then(|log| log.chapter.as_mut()) {
+            chapter.replays.skip(mark);
+        }
     }
 
     /// Blocks a channel with `in_order` until [`end_replay_waits`](Self::end_replay_waits). Its

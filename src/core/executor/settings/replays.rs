@@ -23,6 +23,8 @@ pub(crate) struct RecordedReplay {
     channel: ChannelName,
     mark: ReplayMark,
     replay: Replay,
+    /// Whether it was requested before this node joined, or was restored from a backup.
+    is_before_membership: bool,
 }
 
 impl<H: Host> Executor<'_, H> {
@@ -67,7 +69,11 @@ impl<H: Host> Executor<'_, H> {
         let replays = self.host().replicator().settings().replays(topic);
         let recorded = replays.into_iter().filter_map(|(queue, requested_at, replay)| {
             let channel = queue.channel()?.clone();
-            Some(RecordedReplay { mark: ReplayMark::new(&channel, requested_at), channel, replay })
+            let mark = ReplayMark::new(&channel, requested_at);
+            let is_member = self.state().settings().member_since.lock().is_some();
+            let is_before_membership =
+                is_member && !self.was_member_at(&queue.subject(Aspect::Replay(requested_at)));
+            Some(RecordedReplay { channel, mark, replay, is_before_membership })
         });
         recorded.collect()
     }
@@ -129,7 +135,7 @@ impl<H: Host> Executor<'_, H> {
         chapter: &Chapter,
         known: &KnownChapter,
     ) {
-        for RecordedReplay { channel, mark, replay } in self.replays(topic.name()) {
+        for RecordedReplay { channel, mark, replay, .. } in self.replays(topic.name()) {
             let is_over = known.channels.get(&Reader::Replay(mark)).is_some_and(|replayed| {
                 let finished = known.channels.get(&Reader::of(&channel));
                 finished.is_none_or(|finished| finished.without(replayed).is_empty())
@@ -152,6 +158,11 @@ impl<H: Host> Executor<'_, H> {
         if !recorded.replay.covers(chapter.writer) {
             return;
         }
+        // The request was not about the messages that this node has brought into the cluster.
+        if recorded.is_before_membership && chapter.writer == self.state().me() {
+            return self
+                .change(topic, |core, _, _| core.skip_replay(chapter.name(), recorded.mark));
+        }
         let is_missed = topic.stored().lock().awaits_replay(chapter.name(), recorded.mark);
         if is_missed {
             self.host().create_channels(topic, std::slice::from_ref(&recorded.channel));
@@ -161,9 +172,11 @@ impl<H: Host> Executor<'_, H> {
 
     /// Moves the channel of a replay. The topic's lock is free between the steps of the search.
     fn apply_replay(self, topic: &Arc<H::Topic>, recorded: &RecordedReplay, coverage: Coverage) {
-        let RecordedReplay { channel, mark, replay } = recorded;
+        let RecordedReplay { channel, mark, replay, is_before_membership } = recorded;
         let target = Target::Message(Stamp { id: replay.id(), timestamp: replay.timestamp() });
-        let mut seek = Seek::recorded(target, replay.drops(), *mark, coverage);
+        // A chapter of another writer may come from a backup too. In doubt its messages stay.
+        let drops = replay.drops() && !is_before_membership;
+        let mut seek = Seek::recorded(target, drops, *mark, coverage);
         let name = topic.name();
 
         // The last step and the move share one lock, so that no new log is left out.
