@@ -347,6 +347,8 @@ pub enum SetName {
     Year,
     /// Bugs of replays, for the scenario replays
     Replays,
+    /// Bugs in which two features meet, for the scenario everything
+    Everything,
     /// All bugs that need no brokers
     All,
 }

@@ -11,15 +11,15 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
+use grapevine_storage::PriorAttempts;
 use grapevine_storage::{Disk, Log, LogId, Position, Ranges, Record, SavedCursor, SavedMessage};
-use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts};
 
 use crate::KnownChapter;
 use crate::topic::failover::InactiveCursor;
 
-/// The most messages of a channel that become pending this way: those with attempts, and as many
-/// again behind busy keys. Later ones stay unread, and get their attempts when they are read.
-const PENDING_MAX: usize = 2 * PRIOR_ATTEMPTS_MAX;
+/// The most messages without attempts that become pending this way, such as those behind busy keys.
+/// Later ones stay unread, and get their attempts when they are read.
+const PENDING_MAX: usize = 200_000;
 
 /// How far each channel had got in one chapter.
 #[derive(Debug, Default)]
@@ -39,6 +39,7 @@ struct Search<'a> {
     until: u64,
     /// The first unfinished record that the search has not passed.
     next_unfinished: u64,
+    /// The number of unfinished records without attempts that it has passed.
     unfinished: usize,
     position: Option<Position>,
 }
@@ -61,7 +62,7 @@ impl Search<'_> {
         if !is_unfinished || self.has_attempted(seq) {
             self.position = Some(record.next);
         }
-        self.unfinished += usize::from(is_unfinished);
+        self.unfinished += usize::from(is_unfinished && !self.has_attempted(seq));
         if self.unfinished >= PENDING_MAX {
             self.until = seq;
         }

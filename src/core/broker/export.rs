@@ -16,9 +16,7 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{
-    Attempt, Batch, Disk, Log, LogId, PRIOR_ATTEMPTS_MAX, Position, PriorAttempts, Ranges,
-};
+use grapevine_storage::{Attempt, Batch, Disk, Log, LogId, Position, PriorAttempts, Ranges};
 
 use crate::Channel;
 use crate::in_flight::PendingMessage;
@@ -161,6 +159,9 @@ impl Export {
     }
 }
 
+/// The most messages with attempts that one export copies.
+const EXPORTED_ATTEMPTS_MAX: usize = 100_000;
+
 /// A copy of single records.
 #[derive(Debug)]
 pub(crate) struct PendingCopy {
@@ -175,7 +176,7 @@ impl PendingCopy {
     /// Plans a copy of unreplicated messages that are pending in channels and not in flight.
     /// Returns `None` if there are none.
     ///
-    /// A chapter carries a limited number of attempts, so further messages wait for the next one.
+    /// An export takes a limited number of them, so further messages wait for the next one.
     /// With `is_ordered` all go together, or the rest could pass them if the drain ends.
     pub(crate) fn of<'a>(
         waiting: impl Iterator<Item = &'a PendingMessage>,
@@ -184,7 +185,7 @@ impl PendingCopy {
         let mut all = Vec::from_iter(waiting);
         all.sort_unstable_by_key(|pending| (pending.id, pending.location()));
         let mut attempted = all.iter().enumerate().filter(|(_, pending)| pending.attempts > 0);
-        if !is_ordered && let Some((first_beyond, _)) = attempted.nth(PRIOR_ATTEMPTS_MAX) {
+        if !is_ordered && let Some((first_beyond, _)) = attempted.nth(EXPORTED_ATTEMPTS_MAX) {
             all.truncate(first_beyond);
         }
         let mut left = Vec::from_iter(all.into_iter().rev().map(PendingMessage::location));

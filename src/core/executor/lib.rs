@@ -47,6 +47,7 @@ mod home;
 mod host;
 
 mod late_repeats;
+mod letters;
 mod load;
 mod outputs;
 mod places;

@@ -372,6 +372,13 @@ mutants! {
     R01 AppliesReplayOnlyAtRequest Replays
         "a replay misses the chapters that a node begins to deliver after the request",
 
+    W01 NewReplicaLacksAttempts Everything
+        "a node that gets a replica for the second time gets none of its earlier attempts",
+    W02 ReturnedLettersExpire Everything
+        "returned dead letters expire when they move to another node",
+    W03 SeekCostsAttempt Everything
+        "a seek counts an attempt for the running jobs that it takes back",
+
     Canary Canary Canary
         "a write of this node's own is lost at once",
 }

@@ -108,7 +108,7 @@ mod topic_folders;
 mod waiting;
 
 pub use self::log::{LogOptions, Mode};
-pub use self::saved::{Attempt, PRIOR_ATTEMPTS_MAX, PriorAttempts};
+pub use self::saved::{Attempt, PriorAttempts};
 pub use backlog_mark::{read_backlog_mark, write_backlog_mark};
 pub use backup::{BackupError, NewBackup};
 pub use backup_files::BackupFiles;

@@ -361,10 +361,6 @@ pub struct Flaw {
     pub reason: String,
 }
 
-/// The maximum number of messages, per channel and chapter, whose attempts are reported to other
-/// nodes. Further messages lose their attempts and their delay in a failover.
-pub const PRIOR_ATTEMPTS_MAX: usize = 100_000;
-
 /// Smallest difference of two due times, in nanoseconds, that makes one of them later. A node
 /// computes them from two clocks each time, so they vary slightly.
 const DUE_TOLERANCE: i64 = 1_000_000_000;

@@ -20,6 +20,11 @@ impl Registry {
         self.is_draining.load(Ordering::Acquire)
     }
 
+    /// Whether the node has begun to close its clients, because it stops.
+    pub(crate) fn is_exiting(&self) -> bool {
+        self.is_exiting.load(Ordering::Acquire)
+    }
+
     /// Refuses or accepts publishes from now on, and tells the cluster.
     pub(crate) fn set_draining(&self, is_draining: bool) {
         // Publishes are refused for as long as chapters may be handed over.

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::{ConsumerId, ConsumerSettings, Deleted, SubscribeError, Unsubscribed};
+use grapevine_broker::{
+    ConsumerId, ConsumerSettings, Deleted, SubscribeError, Unsubscribed, WorkerState,
+};
 use grapevine_net::task;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{PauseScope, Queue};
@@ -190,8 +192,13 @@ impl<'a> Channels<'a> {
 
     /// Removes a consumer. Ephemeral channels and topics end with their last one.
     pub(crate) fn unsubscribe(self, channel: &ChannelName, consumer: ConsumerId) {
-        let ended =
-            self.topic.with(|core, now, wakes| core.unsubscribe(channel, consumer, now, wakes));
+        let ended = self.topic.with(|core, now, wakes| {
+            // A stop closes the clients before the topics. Their jobs have not failed.
+            if self.topic.registry.is_exiting() {
+                core.set_worker_state(channel, consumer, WorkerState::Dismissed);
+            }
+            core.unsubscribe(channel, consumer, now, wakes)
+        });
         match ended {
             Unsubscribed::Stays => {}
             Unsubscribed::ChannelEnded => self.announce_deleted(channel),

@@ -5,15 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{
-    BacklogEnd, DEAD_SUFFIX, DeadLetter, PublishError, ReplicationHandle, Search, Wakes,
-};
+use grapevine_broker::{BacklogEnd, DEAD_SUFFIX, DeadLetter, PublishError, Search};
 use grapevine_executor::Durability;
 use grapevine_net::task;
 use grapevine_protocol::MessageId;
 use grapevine_protocol::documents::{DetailedLetter, LetterView};
 use grapevine_replication::Input;
-use grapevine_storage::{Batch, DirDisk, Disk, StoredMessage};
+use grapevine_storage::{Batch, Disk, StoredMessage};
 use tokio::time::{Instant, sleep};
 
 use super::publisher::{Destination, Publisher, Source};
@@ -208,35 +206,14 @@ impl<'a> DeadLetters<'a> {
     pub(crate) fn return_to_channel(
         self,
         channel: &str,
-        mut letters: Vec<StoredMessage<'static>>,
+        letters: Vec<StoredMessage<'static>>,
     ) -> Result<Option<PendingAck>, StoreError> {
-        let now = self.topic.now();
-        let mut wakes = Wakes::default();
-        for letter in &mut letters {
-            // The same letter may be stored twice, so each gets a new id.
-            letter.id = self.topic.registry.ids().reserve(1, now.wall);
-        }
-        let mut handle = self.topic.registry.executor().replication_handle(self.topic, now);
-        let wanted = self
-            .topic
-            .replication
-            .wants_replicas()
-            .then_some(&mut handle as &mut dyn ReplicationHandle<DirDisk>);
-        let returned = self.topic.core.return_to_channel(
-            channel,
-            &letters,
-            wanted,
-            now,
-            &mut wakes,
-            &self.topic.owner(),
-        );
-        // Before the records go out, their replicas must know that other channels need none of
-        // them.
-        self.topic.change(|_, _, _| ());
-        // Consumers wake after the save, so that each message is stored before it is finished.
-        wakes.wake();
-        Ok(returned?
-            .map(|stored| PendingAck::new(Durability::without_repeats(stored, handle.waiters()))))
+        let in_chapter = self.topic.replication.wants_replicas();
+        let executor = self.topic.registry.executor();
+        let returned = executor.return_letters(self.topic, channel, letters, in_chapter)?;
+        Ok(returned.map(|(end, handle)| {
+            PendingAck::new(Durability::without_repeats(end, handle.waiters()))
+        }))
     }
 
     /// The notes of older builds about letters, by their ids. Damaged lines are left out.

@@ -326,6 +326,10 @@ impl Channel {
                         ..PendingMessage::new(id, &record)
                     };
                     self.defer(pending, cut.now.due(prior.due, record.timestamp));
+                } else if record.deliver_at != 0 && !is_replayed {
+                    // Nobody has searched this chapter for deferred messages, and this one is due.
+                    let due = cut.now.due(record.deliver_at, record.timestamp);
+                    self.defer(PendingMessage::new(id, &record), due);
                 } else {
                     self.pending.updates.finish(id, record.position.seq, record.next.seq);
                     if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }

@@ -377,15 +377,22 @@ impl Channel {
     }
 
     /// Forgets the pending messages, except for those that `keeps` selects. Of these, the ones in
-    /// flight become ready again.
+    /// flight become ready again, and their delivery does not count as an attempt.
     pub(crate) fn keep_pending(
         &mut self,
         keeps: impl Fn(&PendingMessage) -> bool,
         wakes: &mut Wakes,
     ) {
-        let all =
-            self.pending.iter().map(|(slot, pending)| (self.pending.due_at(slot), pending.clone()));
-        let all = Vec::from_iter(all);
+        let mut all = Vec::new();
+        for (slot, pending) in self.pending.iter() {
+            let mut pending = pending.clone();
+            let is_running = slot.is_in_flight() && !self.exhausted.contains_key(&pending.id);
+            // Its worker has not failed, so this must not be the end of its last attempt.
+            if is_running && !mutant!(SeekCostsAttempt) {
+                pending.attempts = pending.attempts.saturating_sub(1);
+            }
+            all.push((self.pending.due_at(slot), pending));
+        }
         self.clear_pending(wakes);
         for (due, pending) in all {
             if !keeps(&pending) {

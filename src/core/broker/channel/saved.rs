@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, LogId, SavedChannel, SavedMessage};
+use grapevine_storage::{
+    Attempt, ChannelEntry, Disk, Log, LogId, Ranges, SavedChannel, SavedMessage,
+};
 
 use super::{Channel, CompactedId};
 use crate::clock::Now;
@@ -236,6 +238,10 @@ impl Channel {
         cursor.finish_elsewhere(&finished);
         cursor.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
         pending.sort_unstable_by_key(|pending| pending.position);
+        let mut unfinished = log.skipped();
+        for seq in pending.iter().map(|pending| pending.position.seq) {
+            unfinished.insert(seq, seq + 1);
+        }
         for mut pending in pending {
             let seq = pending.position.seq;
             if !is_in(log, &pending) || finished.contains(seq) {
@@ -260,8 +266,15 @@ impl Channel {
             if id.is_chapter()
                 || !self.compacted_ids.contains(&CompactedId::new(id, publish.pending.id))
             {
+                unfinished.insert(publish.pending.position.seq, publish.pending.position.seq + 1);
                 self.defer_publish(&mut cursor, publish, now);
             }
+        }
+        // The journal may know of more finished messages than the chapter's saved state. Without
+        // this report, the next primary would repeat all of them behind an unfinished one.
+        let passed = Ranges::from_iter([(log.start().seq, cursor.next.seq)]);
+        for (from, until) in passed.without(&unfinished).without(&finished).iter() {
+            self.report_finished(id, from, until);
         }
         cursor.prior_attempts = cursor.prior_attempts.split_off(&cursor.next.seq);
         self.cursors.put(id, cursor);

@@ -46,6 +46,8 @@ pub enum Set {
     Year,
     /// Bugs of replays, found by the scenario `replays`.
     Replays,
+    /// Bugs in which two features meet, found by the scenario `everything`.
+    Everything,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.

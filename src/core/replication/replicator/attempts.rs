@@ -1,8 +1,8 @@
 //! Replicates the earlier deliveries of unfinished messages, so that the next primary continues
 //! their attempts and delays.
 //!
-//! Nodes keep them only in memory, for at most `PRIOR_ATTEMPTS_MAX` messages a channel. Without
-//! them, a message has too few attempts or comes before its time.
+//! Nodes keep them only in memory. Without them, a message has too few attempts or comes before its
+//! time.
 
 use std::collections::BTreeMap;
 

@@ -42,7 +42,7 @@ impl Replicator {
         // Another node may have brought it back meanwhile.
         if !self.replicas.contains_key(chapter) {
             self.found(now, chapter.clone(), state, end);
-            self.begin_term(now, chapter);
+            self.begin_term(now, chapter, "it needs replicas again");
         }
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::{mutant, sometimes};
+use grapevine_hooks::{decision, mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
@@ -178,12 +178,12 @@ impl Replicator {
             self.replicas[chapter].set_stale(true);
             return false;
         }
-        self.begin_term(now, chapter);
+        self.begin_term(now, chapter, "its primary is gone");
         true
     }
 
     /// Begins a term with this node as the primary, and asks all known nodes about the chapter.
-    pub(super) fn begin_term(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn begin_term(&mut self, now: Moment, chapter: &Chapter, why: &str) {
         let replica = &self.replicas[chapter];
         // A term for this process may be an outdated one. A higher number would then take the
         // chapter from its primary, without a handover.
@@ -191,6 +191,7 @@ impl Replicator {
         let is_own = (known.primary, known.epoch) == (self.me, self.epoch) && !replica.is_vacant();
         let term =
             Term { number: known.number + u32::from(!is_own), primary: self.me, epoch: self.epoch };
+        decision!(self.me, "chapter {chapter}: begins term {}, because {why}", term.number);
         self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
         self.become_candidate(now, chapter);
     }
@@ -200,6 +201,11 @@ impl Replicator {
         let known = self.replicas[chapter].term();
         if (known.primary, known.epoch) != (self.me, self.epoch) {
             let term = Term { number: known.number + 1, primary: self.me, epoch: self.epoch };
+            decision!(
+                self.me,
+                "chapter {chapter}: begins term {} to stay the primary",
+                term.number
+            );
             let updates = ChapterState { term, ..ChapterState::default() };
             self.apply_updates(now, chapter, &updates, None);
         }
@@ -258,7 +264,12 @@ impl Replicator {
         if !self.replicas[chapter].promote(now, &asked, self.config.asking_max) {
             return;
         }
+        decision!(
+            self.me,
+            "chapter {chapter}: is the primary, because the other nodes have answered or are late"
+        );
         self.forget_failback_requests(chapter);
+        self.replicas[chapter].resend_attempts();
         self.start_delivery(now, chapter);
         self.reconcile(now, chapter);
     }
@@ -300,7 +311,7 @@ impl Replicator {
         let of_node = self.replicas.iter().filter(|(_, replica)| is_waiting(replica));
         for chapter in Vec::from_iter(of_node.map(|(chapter, _)| chapter.clone())) {
             self.metrics.requested_failovers += 1;
-            self.begin_term(now, &chapter);
+            self.begin_term(now, &chapter, "an operator has given its primary up");
         }
     }
 

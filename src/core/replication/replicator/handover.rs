@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::{mutant, sometimes};
+use grapevine_hooks::{decision, mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::Reader;
 
@@ -277,7 +277,13 @@ impl Replicator {
             candidates().find(|node| primaries.contains(node)).or_else(|| candidates().next());
         for (chapter, nodes) in moving() {
             if let Some(&node) = nodes.first().map(|first| common.unwrap_or(first)) {
-                self.hand_over_to(now, chapter, node);
+                let why = match self.leaving {
+                    Leaving::No => "its writer wants it back",
+                    Leaving::Drains => "this node drains",
+                    Leaving::Stops if is_done => "this node stops",
+                    Leaving::Stops => "this node stops, and cannot wait any longer",
+                };
+                self.hand_over_to(now, chapter, node, why);
             }
         }
     }
@@ -338,6 +344,8 @@ impl Replicator {
             return;
         }
         handover.step = if is_suspended { Step::Suspending } else { Step::Delivering };
+        let step = if is_suspended { "waits for its consumers before" } else { "has called off" };
+        decision!(self.me, "chapter {chapter}: {step} a handover");
         let output = if is_suspended { Output::Suspend } else { Output::Resume };
         self.outputs.push_back(output(chapter.clone()));
     }
@@ -348,11 +356,12 @@ impl Replicator {
     }
 
     /// Makes `node` the primary of a chapter.
-    pub(super) fn hand_over_to(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
+    pub(super) fn hand_over_to(&mut self, now: Moment, chapter: &Chapter, node: NodeId, why: &str) {
         let Some(stream) = self.streams.get(&node) else { return };
         let number = self.replicas[chapter].term().number + 1;
         let term = Term { number, primary: node, epoch: stream.epoch };
         sometimes!("chapter_handed_over");
+        decision!(self.me, "chapter {chapter}: hands it to {node} in term {number}, because {why}");
         self.send_all_attempts(chapter);
         self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
         self.become_secondary(now, chapter);

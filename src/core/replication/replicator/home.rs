@@ -79,6 +79,7 @@ mod wait;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
+use grapevine_hooks::decision;
 use grapevine_protocol::{Moment, TopicName};
 
 pub use self::ids::DedupIds;
@@ -214,6 +215,12 @@ impl Replicator {
             let unheard_since = self.unheard_since(now, &topic);
             let change = self.homes.conclude_review(now, &topic, review, unheard_since);
             if let Some(change) = change {
+                decision!(
+                    self.me,
+                    "topic {topic}: the role is {:?}, and the next action {:?}",
+                    change.role,
+                    change.action
+                );
                 self.outputs.push_back(Output::HomeChanged { topic, change });
             }
         }
@@ -257,19 +264,22 @@ impl Replicator {
                 }
             }
             // The messages of the last process are here.
-            None if claim.is_some() => self.claim_for(now, topic, self.me),
+            None if claim.is_some() => {
+                self.claim_for(now, topic, self.me, "it was the home before its restart")
+            }
             None => {
                 let first = self.new_home(now, topic);
-                self.claim_for(now, topic, first);
+                self.claim_for(now, topic, first, "the topic has had none");
             }
         }
         Some(waiting)
     }
 
     /// Makes a claim above the last one, for this node or one in reach, and tells all nodes.
-    fn claim_for(&mut self, now: Moment, topic: &TopicName, node: NodeId) {
+    fn claim_for(&mut self, now: Moment, topic: &TopicName, node: NodeId, why: &str) {
         let epoch = if node == self.me { self.epoch } else { self.streams[&node].epoch };
         let number = self.homes.claim(topic).map_or(1, |last| last.number.saturating_add(1));
+        decision!(self.me, "topic {topic}: claim {number} makes {node} the home, because {why}");
         self.adopt(now, topic, Term { number, primary: node, epoch });
         if node != self.me {
             self.tell_all(now, topic, HomeStep::Tells);

@@ -5,7 +5,7 @@
 //! several pieces, and are written once all have arrived.
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::{mutant, sometimes};
+use grapevine_hooks::{decision, mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::{Fingerprint, Position, RECORD_HEADER_BYTES, Span};
 
@@ -509,6 +509,12 @@ impl Replicator {
             }
             let was_secondary = replica.role() == Role::Secondary;
             let is_mine = (term.primary, term.epoch) == (self.me, self.epoch);
+            decision!(
+                self.me,
+                "chapter {chapter}: has learned of term {}, whose primary is {}",
+                term.number,
+                term.primary
+            );
             self.metrics.handovers += u64::from(is_mine);
             if is_mine {
                 self.replicas[chapter].note_handed_over();

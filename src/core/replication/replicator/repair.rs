@@ -73,7 +73,7 @@ impl Replicator {
         }
         if let Ok(SalvageRest::Moved { chapter, state, end }) = salvaged.rest {
             self.found(now, chapter.clone(), *state, end);
-            self.begin_term(now, &chapter);
+            self.begin_term(now, &chapter, "it has salvaged records");
         }
     }
 }

@@ -131,7 +131,7 @@ impl Replicator {
             replica.is_original() && (replica.is_open() || replica.has_waiting_publishers());
         match replica.role() {
             Role::Primary if is_quiet && !has_publishers && replica.is_complete_at(home) => {
-                self.hand_over_to(now, chapter, home);
+                self.hand_over_to(now, chapter, home, "that node is the home");
             }
             Role::Candidate => self.act_on_answers(now, chapter),
             Role::Primary | Role::Secondary => {}
@@ -244,7 +244,7 @@ impl Replicator {
         if gone_for >= timeout {
             sometimes!("home_failed_over");
             let next = self.new_home(now, topic);
-            self.claim_for(now, topic, next);
+            self.claim_for(now, topic, next, "the last home is gone");
             if let Some(leader) = self.homes.leader_mut(topic) {
                 leader.set_replaced(Some(claim));
             }

@@ -117,7 +117,7 @@ impl Replicator {
         }
         if let Some(last) = self.home_to_yield_to(topic) {
             sometimes!("home_yields");
-            self.claim_for(now, topic, last);
+            self.claim_for(now, topic, last, "this node yields to the last home");
             return Some(Review::waiting(HomeRole::Unknown));
         }
 

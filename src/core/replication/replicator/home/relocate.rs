@@ -174,7 +174,7 @@ impl Replicator {
             }
             Some(_) if is_close && has_stopped => {
                 sometimes!("home_moved");
-                self.claim_for(now, topic, planned.to);
+                self.claim_for(now, topic, planned.to, "the home moves as planned");
                 return Some(Review::waiting(HomeRole::Unknown));
             }
             // Publishers are faster than the copy, or the disk fails. Consumers must go on.

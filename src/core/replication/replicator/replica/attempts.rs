@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Finished, PRIOR_ATTEMPTS_MAX, PriorAttempts, Reader};
+use grapevine_storage::{Finished, PriorAttempts, Ranges};
 
 use super::Replica;
 
@@ -18,18 +18,16 @@ impl Replica {
         channel: &ChannelName,
         mut prior_attempts: PriorAttempts,
     ) -> PriorAttempts {
-        let Some(done) = self.state.channels.get(&Reader::Channel(channel.clone())) else {
+        let readers = readers_of(&self.state.channels, channel);
+        if readers.is_empty() {
             return PriorAttempts::new();
-        };
+        }
         let known = self.prior_attempts.entry(channel.clone()).or_default();
         prior_attempts.retain(|&seq, attempt| {
             let before = known.get(&seq);
-            let has_capacity = before.is_some() || known.len() < PRIOR_ATTEMPTS_MAX;
-            // A delivery that a home has taken back does not count.
-            let is_recalled =
-                before.is_some_and(|it| it.attempts.checked_sub(1) == Some(attempt.attempts));
-            let is_new =
-                has_capacity && !done.contains(seq) && (attempt.is_after(before) || is_recalled);
+            // The number falls if a delivery is taken back, or if a replay begins the message anew.
+            let has_fallen = before.is_some_and(|it| attempt.attempts < it.attempts);
+            let is_new = !is_finished(&readers, seq) && (attempt.is_after(before) || has_fallen);
             if is_new {
                 known.insert(seq, *attempt);
             }
@@ -40,12 +38,23 @@ impl Replica {
 
     /// Forgets the attempts of messages that are finished.
     pub(super) fn forget_attempts(&mut self, finished: &Finished) {
-        for (reader, done) in finished {
-            let Reader::Channel(channel) = reader else { continue };
-            let Some(known) = self.prior_attempts.get_mut(channel) else { continue };
-            for (from, until) in done.iter() {
-                for _forgotten in known.extract_if(from..until, |_, _| true) {}
+        for (channel, known) in self.prior_attempts.iter_mut().filter(|(_, it)| !it.is_empty()) {
+            let readers = readers_of(&self.state.channels, channel);
+            for (from, until) in readers_of(finished, channel).into_iter().flat_map(Ranges::iter) {
+                for _forgotten in
+                    known.extract_if(from..until, |&seq, _| is_finished(&readers, seq))
+                {
+                }
             }
         }
     }
+}
+
+/// What a channel has finished, and what each of its replays has.
+fn readers_of<'a>(finished: &'a Finished, channel: &str) -> Vec<&'a Ranges> {
+    finished.iter().filter(|(reader, _)| reader.reads_for(channel)).map(|(_, done)| done).collect()
+}
+
+fn is_finished(readers: &[&Ranges], seq: u64) -> bool {
+    readers.iter().all(|done| done.contains(seq))
 }

@@ -170,6 +170,10 @@ impl Replica {
         peer.is_dropping = false;
         peer.is_compared = false;
         peer.sent_version = 0;
+        if !mutant!(NewReplicaLacksAttempts) {
+            // The attempts have gone with the replica, so a new one needs all of them.
+            peer.knows_attempts = false;
+        }
         self.note_answer(sender.from);
         self.stop_keeping_for(sender.from);
         self.note_vacancy(sender.from) && (self.is_removable() || mutant!(DropsReplicaPrimaryLacks))
@@ -544,6 +548,15 @@ impl Replica {
     /// The nodes that know earlier deliveries, and so get each new one.
     pub(crate) fn nodes_with_attempts(&self) -> Vec<NodeId> {
         self.peers.iter().filter(|(_, peer)| peer.knows_attempts).map(|(&node, _)| node).collect()
+    }
+
+    /// Has all earlier deliveries sent again. A new primary cannot tell which replicas were dropped
+    /// and made anew since its last term.
+    pub(crate) fn resend_attempts(&mut self) {
+        mutant!(NewReplicaLacksAttempts, return);
+        for peer in self.peers.values_mut() {
+            peer.knows_attempts = false;
+        }
     }
 
     /// The other nodes with records, to which the caller must send all earlier deliveries now.
