@@ -124,6 +124,7 @@ pub(crate) fn event(what: &What, plan: &Plan) -> String {
         What::Heal => "all faults heal".to_owned(),
         What::Persist { epoch } => format!("has epoch {epoch:x} on its disk"),
         What::Broker { op, message } => format!("{op} message {message}"),
+        What::Decision { line } => line.clone(),
         What::Replay { topic, channel } => format!("replay of m{topic:03}/c{channel}"),
         What::Home { topic, role } => format!("home role for topic m{topic:03}: {role}"),
     }

@@ -25,6 +25,7 @@
 //! | `replays` | with `retention`: the rules R19 to R21 |
 //! | `year` | with `week`: the rules Y1 to Y3 |
 //! | `named` | topics by name with real policies, which the ledgers do not follow |
+//! | `workers` | with `everything`: each job as clients see it, and the rules W1 to W5 |
 //! | `observer`, `redundancy` | what clients see and how many replicas there are, for the results |
 //!
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
@@ -40,6 +41,7 @@ pub(crate) mod ledger;
 pub(crate) mod named;
 pub(crate) mod names;
 pub(crate) mod observer;
+mod options;
 pub(crate) mod order;
 mod place;
 pub(crate) mod policies;
@@ -53,22 +55,21 @@ pub(crate) mod requests;
 pub(crate) mod store;
 pub(crate) mod streams;
 pub(crate) mod syncs;
+pub(crate) mod workers;
 pub(crate) mod year;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::Rules;
 use grapevine_executor::{Drain, Stop};
 use grapevine_gossip::NodeId;
-use grapevine_replication::{Chapter, Config, Leaving, ReplicaTarget};
-use grapevine_storage::Mode;
+use grapevine_replication::{Chapter, Leaving};
 
-use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, NamedTopic, Plan};
+use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use counters::Counters;
@@ -82,8 +83,7 @@ use named::NamedTopics;
 use observer::Observer;
 pub(crate) use place::{LocalTopic, Subscription};
 use procedures::Operator;
-use process::replication::ReplicationOptions;
-use process::{Options, Process, TopicOptions};
+use process::Process;
 use publishers::Publishers;
 use redundancy::Redundancy;
 use replays::ReplayLedger;
@@ -178,6 +178,10 @@ pub(crate) struct Brokers {
     pub(crate) gateways: Gateways,
     pub(crate) ledger: Ledger,
     pub(crate) jobs: JobLedger,
+    /// Set in a run with `everything`.
+    pub(crate) workers: Option<workers::WorkerLedger>,
+    /// A rule that a worker has seen broken. The run ends after the present event.
+    pub(crate) broken_rule: Option<crate::outcome::Violation>,
     /// The messages of runs with replicas. `ledger` has those of all other runs.
     pub(crate) replica_ledger: ReplicaLedger,
     /// With homes: the messages as their publishers see them.
@@ -241,6 +245,7 @@ impl Brokers {
         let topics = u32::try_from(topics).unwrap_or(u32::MAX).max(1);
         let until = plan.heal_at.unwrap_or(plan.end).min(plan.end);
         let rules = policies::of_plan(&broker);
+        let named = deployment.map(|it| NamedTopics::new(plan, it));
         Some(Box::new(Self {
             topics,
             hosts: (0..plan.nodes).map(host).collect(),
@@ -251,7 +256,12 @@ impl Brokers {
             replica_ledger: ReplicaLedger::default(),
             home_ledger: HomeLedger::default(),
             progress: homes::Progress::of(plan, &broker),
-            named: deployment.map(|it| NamedTopics::new(plan, it)),
+            workers: named
+                .as_ref()
+                .filter(|_| broker.everything.is_some())
+                .map(NamedTopics::workers),
+            broken_rule: None,
+            named,
             operator: Operator::default(),
             requests: RequestLedger::default(),
             replays: ReplayLedger::default(),
@@ -314,94 +324,6 @@ impl Brokers {
         self.plan.durability != Durability::Memory
     }
 
-    /// The settings of node `index`'s broker.
-    pub(crate) fn options(&self, index: usize) -> Options {
-        let options = self.options_for_random_load(index);
-        let Some(named) = &self.named else { return options };
-        let deployment = named.deployment();
-        let settings = deployment.nodes[index];
-        let of_topic = |topic: &NamedTopic| TopicOptions {
-            factor: u8::try_from(topic.replicas[index]).unwrap_or(u8::MAX),
-            mode: match settings.durability {
-                Durability::Memory => Mode::WriteBehind {
-                    messages_max: deployment.scale(topic).of_limit(deployment.mem_queue_size),
-                },
-                Durability::Kernel | Durability::Fsync => Mode::WriteThrough,
-            },
-        };
-        Options {
-            is_fsync: settings.durability == Durability::Fsync,
-            segment_bytes_max: NAMED_SEGMENT_BYTES,
-            policies: Arc::clone(named.policies()),
-            named_topics: deployment.topics.iter().map(of_topic).collect(),
-            replication: options.replication.map(|ReplicationOptions { wanted, config }| {
-                let min = u8::try_from(settings.min_replicas).unwrap_or(u8::MAX);
-                ReplicationOptions {
-                    wanted: ReplicaTarget { min, ..wanted },
-                    config: Config {
-                        replication_timeout: deployment.replication_timeout,
-                        min_replicas: min,
-                        is_fsync: settings.durability == Durability::Fsync,
-                        ..config
-                    },
-                }
-            }),
-            ..options
-        }
-    }
-
-    /// Segments and queues are small here, so that short runs cover the cases of long ones.
-    fn options_for_random_load(&self, index: usize) -> Options {
-        let draw = Domain::new(self.seed, "broker options").draw(&[index as u64]);
-        let between =
-            |field: u64, least: f64, most: f64| (least + draw.unit(field) * (most - least)) as u64;
-        let mode = match self.is_written() {
-            true => Mode::WriteThrough,
-            false => Mode::WriteBehind { messages_max: between(0, 2.0, 60.0) },
-        };
-        let replays = self.plan.replays;
-        let policies_with = |retention: Option<Duration>| {
-            policies::policies(Rules { retention, ..self.rules }, self.has_json_bodies())
-        };
-        let is_set_later = !replays.retention_at.is_zero();
-        let retains_at_start = replays.has_retention() && !is_set_later;
-        // Retained messages are deleted file by file, so a disk must have space for many.
-        let segment_bytes_max = match replays.disk_size {
-            0 => between(1, 500.0, 10_000.0),
-            size => between(1, size as f64 / 40.0, size as f64 / 10.0),
-        };
-        Options {
-            mode,
-            is_fsync: self.is_fsync(),
-            segment_bytes_max,
-            msg_timeout: self.plan.msg_timeout,
-            named_topics: Vec::new(),
-            policies: match retains_at_start {
-                true => policies_with(Some(replays.retention)),
-                false => policies_with(self.rules.retention),
-            },
-            later_policies: is_set_later.then(|| policies_with(Some(replays.retention))),
-            id_bits: (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.bits(2) as u16 & 0x3f),
-            replication: self.is_replicated().then(|| ReplicationOptions {
-                wanted: ReplicaTarget {
-                    factor: u8::try_from(self.plan.replicas).unwrap_or(u8::MAX),
-                    min: u8::try_from(self.plan.min_replicas).unwrap_or(u8::MAX),
-                },
-                config: Config {
-                    takeover_after: self.plan.takeover_after,
-                    repair_after: self.plan.repair_after,
-                    forget_after: match self.plan.has_weeks() {
-                        true => self.plan.week * year::FORGET_WEEKS,
-                        false => Config::default().forget_after,
-                    },
-                    is_fsync: self.is_fsync(),
-                    min_replicas: u8::try_from(self.plan.min_replicas).unwrap_or(u8::MAX),
-                    ..Config::default()
-                },
-            }),
-        }
-    }
-
     /// When producers begin to publish a topic at a node (ns of the run). Topics begin all through
     /// the run, so that first messages meet all kinds of trouble.
     pub(crate) fn opens_at(&self, topic: u32, node: usize) -> u64 {
@@ -425,9 +347,6 @@ impl Brokers {
 /// The latest start of a topic, as a share of the time with faults.
 const LAST_OPENING: f64 = 0.9;
 
-/// Size of a file of a named topic. As at a real node, a chapter then lasts for minutes.
-const NAMED_SEGMENT_BYTES: u64 = 32 * 1024;
-
 /// Highest RDY of a consumer.
 const RDY_MAX: usize = 8;
 
@@ -437,7 +356,8 @@ const NAMED_GATEWAY_RDY: u64 = 200;
 fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain) -> Clients {
     let mut clients = Clients::default();
     for topic in 0..topics {
-        let named = plan.deployment.as_ref().map(|it| &it.topics[topic as usize]);
+        let deployment = plan.deployment.as_ref().filter(|_| plan.everything.is_none());
+        let named = deployment.map(|it| &it.topics[topic as usize]);
         let channels =
             named.map_or(plan.channels + plan.replays.late_channels, |it| it.channels.len());
         let is_at_each_gateway = named.is_some() && plan.gateway;

@@ -7,6 +7,7 @@
 
 mod check;
 mod deployment;
+mod everything;
 mod fault;
 mod jobs;
 mod link;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 pub use deployment::{
     Deployment, NamedTopic, NodeSettings, SIMULATED_BACKLOG_MAX, SIMULATED_RATE_MAX, Scale,
 };
+pub use everything::Everything;
 pub use fault::{Class, DiskFate, DiskTrouble, Fault, Partition, Severity, TimedFault};
 pub use jobs::JobPlan;
 pub use link::{Burst, Delay, Link, LinkRule};
@@ -345,6 +347,9 @@ pub struct BrokerPlan {
     /// describe.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deployment: Option<Deployment>,
+    /// Set if operators and workers use all features on those topics.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub everything: Option<Everything>,
 }
 
 impl BrokerPlan {
@@ -368,7 +373,7 @@ impl BrokerPlan {
 
     /// Whether operators make requests to the whole cluster that may delete queues.
     pub(crate) const fn has_cluster_settings(&self) -> bool {
-        self.cluster_requests > 0.0 || self.has_weeks()
+        self.cluster_requests > 0.0 || self.has_weeks() || self.everything.is_some()
     }
 
     /// Whether operators or gateways change the cluster's settings, so that nodes exchange them.

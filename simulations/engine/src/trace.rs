@@ -94,6 +94,8 @@ pub enum What {
     Home { topic: u32, role: &'static str },
     /// The node has accepted a request for a replay.
     Replay { topic: u32, channel: u32 },
+    /// A line that a real node logs at debug level, about a term, a handover or a home.
+    Decision { line: String },
 }
 
 /// What a node has learned of a member.

@@ -66,6 +66,7 @@ builtins! {
     "jobs"
     "year"
     "replays"
+    "everything"
 }
 
 /// All built-in scenarios, in display order.

@@ -8,10 +8,11 @@ use super::error::Checked;
 use super::expand::variant;
 use super::key::Key;
 use super::nodes::NodeSet;
-use crate::plan::{BrokerPlan, Deployment, Durability, NamedTopic, NodeSettings};
+use crate::plan::{BrokerPlan, Deployment, Durability, Everything, NamedTopic, NodeSettings};
 
 /// The keys of the random load, with what takes their place.
-const OF_RANDOM_LOAD: [(&str, &str); 18] = [
+const OF_RANDOM_LOAD: [(&str, &str); 19] = [
+    ("everything", "it draws a topic and its policies itself"),
     ("publish", "give each topic a rate"),
     ("channels", "name the channels of each topic"),
     ("body_bytes", "set it for each topic"),
@@ -36,6 +37,23 @@ const OF_RANDOM_LOAD: [(&str, &str); 18] = [
 const OF_NAMED_TOPICS: [&str; 6] =
     ["policies", "node", "consumer_lag", "consumer_poll", "replication_timeout", "mem_queue_size"];
 
+/// The keys that `everything` draws itself, or that its rules cannot judge.
+const NOT_WITH_EVERYTHING: [&str; 13] = [
+    "policy",
+    "homes",
+    "retention",
+    "backoff",
+    "max_rate",
+    "max_in_flight",
+    "replicas",
+    "min_replicas",
+    "durability",
+    "defer_max",
+    "cluster_requests",
+    "week",
+    "poison",
+];
+
 /// Default time by which consumers stay behind.
 pub(crate) const CONSUMER_LAG: Duration = Duration::from_secs(1);
 
@@ -45,7 +63,7 @@ pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Ch
         for name in OF_NAMED_TOPICS {
             table.get(name).only_if(false, "it needs topics by name: add [[broker.topic]]")?;
         }
-        return Ok(broker);
+        return with_everything(table, node_set, broker);
     }
     for (name, instead) in OF_RANDOM_LOAD {
         table.get(name).only_if(false, format!("it does not go with named topics: {instead}"))?;
@@ -74,6 +92,19 @@ pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Ch
         deployment: Some(deployment),
         ..broker
     })
+}
+
+/// Draws a topic with all features, if the scenario asks for that.
+fn with_everything(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Checked<BrokerPlan> {
+    let everything = table.get("everything");
+    if everything.flag() != Some(true) {
+        return Ok(broker);
+    }
+    for name in NOT_WITH_EVERYTHING {
+        table.get(name).only_if(false, "it does not go with broker.everything: leave it out")?;
+    }
+    let seed = everything.pick(u32::MAX as usize) as u64;
+    Ok(Everything::draw(seed, node_set.nodes, broker))
 }
 
 /// `replicas`: the replication factor unless the topic or a policy has another.

@@ -402,6 +402,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
             disk_size: table.or("disk_size", 0),
         },
         deployment: None,
+        everything: None,
     }
 }
 

@@ -11,5 +11,7 @@ mod toml_errors;
 pub mod values;
 
 pub use hints::{did_you_mean, line};
-pub use policy_file::{POLICY_BYTES_MAX, check_new_policies, parse_policies, settings_of};
+pub use policy_file::{
+    POLICY_BYTES_MAX, check_new_policies, parse_policies, policy_keys, settings_of,
+};
 pub use toml_errors::toml_error;

@@ -50,6 +50,14 @@ struct Entry {
     scope: Option<ScopeName>,
 }
 
+/// The keys that a policy can have.
+pub fn policy_keys() -> Vec<String> {
+    // The error for an unknown key lists all others in backticks, so this list cannot lag behind.
+    let error = toml::from_str::<Entry>("unknown = 0").err();
+    let message = error.as_ref().map_or("", toml::de::Error::message);
+    message.split('`').skip(3).step_by(2).map(str::to_owned).collect()
+}
+
 struct Field(Pointer);
 
 impl<'de> Deserialize<'de> for Field {

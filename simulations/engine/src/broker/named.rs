@@ -9,6 +9,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{HomeRole, SavedHomes, Term};
 
+use super::workers::WorkerLedger;
 use super::{LocalTopic, names};
 use crate::plan::{Deployment, NamedTopic, Plan, Scale};
 use crate::world::nanos;
@@ -71,13 +72,16 @@ impl NamedTopics {
         let policies = topics.flat_map(|(number, topic)| {
             simulated_policies(&real, number, topic, deployment.scale(topic))
         });
+        let scaled = Policies::new(policies.collect());
+        // The policies of `everything` are drawn for the simulated names, and at the scale of a run.
+        let is_drawn = plan.broker.as_ref().is_some_and(|broker| broker.everything.is_some());
         // Each node has the same number of them.
         let publishers_per_topic = PUBLISHERS_MIN.next_multiple_of(plan.nodes);
         let publishers = 0..publishers_per_topic * deployment.topics.len();
         let first_fault = plan.faults.iter().map(|timed| timed.at + AFTER_FAULT).min();
         Self {
             deployment: deployment.clone(),
-            policies: Arc::new(Policies::new(policies.collect())),
+            policies: Arc::new(if is_drawn { real } else { scaled }),
             outage_at: nanos(first_fault.unwrap_or(BACKLOG_ENDS)),
             publishers_per_topic,
             publishers: publishers.map(|_| Publisher::default()).collect(),
@@ -85,6 +89,12 @@ impl NamedTopics {
             roles: BTreeMap::new(),
             homes: BTreeMap::new(),
         }
+    }
+
+    /// A ledger for the jobs of the first topic.
+    pub(crate) fn workers(&self) -> WorkerLedger {
+        let rules = self.policies.rules(&names::topic(0), Some(&names::channel(0)));
+        WorkerLedger::new(self.topic(0).channels.len() as u32, rules)
     }
 
     pub(crate) const fn deployment(&self) -> &Deployment {

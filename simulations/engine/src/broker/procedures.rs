@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 
 use grapevine_gossip::NodeId;
 
+use crate::rng::Draw;
+
 /// A procedure of `docs/operations.md`, with the nodes that it concerns.
 #[derive(Clone, Debug)]
 pub(crate) enum Procedure {
@@ -22,12 +24,15 @@ pub(crate) enum Procedure {
     /// A rolling restart by a supervisor that does not wait for a clean stop.
     RollingKill(Vec<usize>),
     RaiseFactor,
+    /// The node drains for maintenance, and then stays.
+    DrainAndUndo(usize),
 }
 
 /// One command of an operator, or one thing that happens to a machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
     Drain(usize),
+    UndoDrain(usize),
     Stop(usize),
     Kill(usize),
     AwaitEnd(usize),
@@ -42,6 +47,7 @@ impl Step {
     pub(crate) const fn node(self) -> Option<usize> {
         match self {
             Self::Drain(node)
+            | Self::UndoDrain(node)
             | Self::Stop(node)
             | Self::Kill(node)
             | Self::AwaitEnd(node)
@@ -54,6 +60,25 @@ impl Step {
 }
 
 impl Procedure {
+    /// One of the procedures in which no machine is lost. `spare` is a free place for a new node.
+    pub(crate) fn without_loss(
+        draw: Draw,
+        members: &[usize],
+        spare: Option<usize>,
+        factor: usize,
+    ) -> Self {
+        let node = members[draw.pick(0, members.len())];
+        let mut possible = vec![Self::RollingRestart(members.repeat(2))];
+        possible.extend(spare.map(|new| Self::Replace { old: node, new }));
+        if members.len() > factor {
+            possible.push(Self::DrainAndUndo(node));
+        }
+        if members.len() > factor.max(3) {
+            possible.push(Self::Remove(node));
+        }
+        possible.swap_remove(draw.pick(1, possible.len()))
+    }
+
     fn steps(self) -> Vec<Step> {
         use Step::{AwaitEnd, AwaitReplicas, Drain, Start, Stop, Wipe};
         match self {
@@ -78,6 +103,7 @@ impl Procedure {
                 let restart = |node| [Step::Kill(node), Start(node), AwaitReplicas];
                 nodes.into_iter().flat_map(restart).collect()
             }
+            Self::DrainAndUndo(node) => vec![Drain(node), Step::UndoDrain(node), AwaitReplicas],
             Self::RaiseFactor => vec![Step::RaiseFactor, AwaitReplicas],
         }
     }

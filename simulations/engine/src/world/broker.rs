@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use grapevine_broker::{Now, PublishError};
 use grapevine_executor::{Executor, Host as _, HostedTopic as _};
-use grapevine_gossip::ProducerId;
 use grapevine_gossip::cluster::Cluster;
-use grapevine_hooks::mutant;
+use grapevine_gossip::{NodeId, ProducerId};
+use grapevine_hooks::{decisions, mutant};
 use grapevine_protocol::Moment;
 use grapevine_replication::PauseScope;
 
@@ -27,6 +27,7 @@ mod delivery;
 mod disk_space;
 mod disks;
 mod event;
+mod everything;
 mod forwarding;
 mod gateways;
 mod homes;
@@ -112,7 +113,12 @@ impl World<'_> {
     /// Runs `work` on the brokers. Then the nodes gossip their new and deleted topics and channels.
     fn with_brokers(&mut self, work: impl FnOnce(&mut Self, &mut Brokers) -> Result) -> Result {
         let Some(mut brokers) = self.brokers.take() else { return Ok(()) };
+        decisions::set_traced(self.recorder.is_some());
         let result = work(self, &mut brokers);
+        for (node, line) in decisions::take() {
+            self.record(self.index_of_id(NodeId(node)), What::Decision { line });
+        }
+        let result = brokers.broken_rule.take().map_or(result, Err);
         let changes = std::mem::take(&mut brokers.name_changes);
         let checks = std::mem::take(&mut brokers.member_checks);
         self.brokers = Some(brokers);
@@ -203,6 +209,7 @@ impl World<'_> {
             BrokerEvent::LateChannel { topic, channel } => {
                 self.create_late_channel(b, topic, channel)?
             }
+            BrokerEvent::Resume { topic, channel } => self.resume(b, topic, channel)?,
             BrokerEvent::EndDrain => self.end_drain(b, index)?,
             BrokerEvent::IoBatchEnded => self.io_batch_ended(b, index)?,
             BrokerEvent::PassedSavesEnded => self.passed_saves_ended(b, index)?,

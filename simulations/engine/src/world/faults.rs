@@ -29,6 +29,11 @@ impl World<'_> {
         self.tell_fault(index, true);
         if let Some(brokers) = &mut self.brokers {
             brokers.is_planned &= matches!(timed.fault, Fault::Leave { .. });
+            if let Some(workers) = &mut brokers.workers
+                && !matches!(timed.fault, Fault::Start { .. })
+            {
+                workers.note_fault();
+            }
             brokers.note_fault_for_homes(&timed.fault);
         }
         if let Some(lasts) = timed.lasts {

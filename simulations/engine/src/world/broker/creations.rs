@@ -63,7 +63,9 @@ impl MissingChannels {
         for ((topic, channel), known) in self.0 {
             let is_added = process.channels(topic).contains(&channel);
             let is_news = creation_at(b, node, topic, channel) != known;
-            let is_wanted = is_news && b.requests.is_for_cluster(topic, channel)
+            // A replay creates its channel, and `everything` keeps no ledger of replays.
+            let is_wanted = b.workers.is_some()
+                || is_news && b.requests.is_for_cluster(topic, channel)
                 || b.replays.has_replay(topic, channel);
             if is_added && !is_wanted {
                 let what = format!("queue={}", queue(topic, Some(channel)));

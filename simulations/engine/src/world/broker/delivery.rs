@@ -32,6 +32,9 @@ const WORK_SECONDS: f64 = 0.03;
 /// Among messages that are answered late or never, the share answered late.
 const LATE_SHARE: f64 = 0.5;
 
+/// The time of a late answer, in timeouts.
+const LATE_AFTER: f64 = 1.3;
+
 /// Share of messages that are touched once before they are finished.
 const TOUCH_SHARE: f64 = 0.05;
 
@@ -250,36 +253,14 @@ impl World<'_> {
         (topic, channel): (u32, u32),
         message: Delivered,
     ) -> Vec<(Duration, Answer)> {
-        let ids =
-            [ANSWER, message.number, u64::from(channel), index as u64, u64::from(message.attempts)];
-        let draw = b.rng.draw(&ids);
-        let timeout = b.plan.msg_timeout;
-        let work = match &b.named {
-            Some(named) if b.plan.gateway => named.deployment().consumer_lag,
-            Some(named) => named.work_time(message.number, self.now),
-            None => Duration::from_secs_f64(draw.exponential(0, WORK_SECONDS)),
+        let answers = match b.workers {
+            Some(_) => self.work_on_any_job(b, index, channel, message),
+            None => self.work_on_short_job(b, index, channel, message),
         };
-        let work = work.min(timeout / 2);
-        let mut will_finish = false;
-        let mut answers = Vec::new();
-        if b.is_poison(message.number) {
-            // The worker crashes before it answers.
-        } else if draw.chance(1, b.plan.timeout) {
-            if draw.chance(2, LATE_SHARE) {
-                answers.push((timeout.mul_f64(1.3), Answer::Finish));
-            }
-        } else if draw.chance(3, b.plan.requeue) {
-            let delay = (draw.unit(5) * REQUEUE_MS_MAX) as u64;
-            let delay = if draw.chance(4, AT_ONCE_SHARE) { 0 } else { delay };
-            answers.push((work, Answer::Requeue(Duration::from_millis(delay))));
-        } else if b.named.is_none() && draw.chance(6, TOUCH_SHARE) {
-            will_finish = true;
-            answers.push((timeout.mul_f64(0.6), Answer::Touch));
-            answers.push((timeout.mul_f64(1.2), Answer::Finish));
-        } else {
-            will_finish = true;
-            answers.push((work, Answer::Finish));
-        }
+        let is_late =
+            |after| b.workers.is_none() && after == b.plan.msg_timeout.mul_f64(LATE_AFTER);
+        let will_finish =
+            matches!(answers.last(), Some((after, Answer::Finish)) if !is_late(*after));
         let named = b.named.as_ref();
         let received = Received {
             number: message.number,
@@ -290,6 +271,43 @@ impl World<'_> {
             consumers_since: named.map_or(0, |it| it.consumers_begin(topic)),
         };
         b.observer.delivered(received, self.now);
+        answers
+    }
+
+    fn work_on_short_job(
+        &self,
+        b: &Brokers,
+        index: usize,
+        channel: u32,
+        message: Delivered,
+    ) -> Vec<(Duration, Answer)> {
+        let ids =
+            [ANSWER, message.number, u64::from(channel), index as u64, u64::from(message.attempts)];
+        let draw = b.rng.draw(&ids);
+        let timeout = b.plan.msg_timeout;
+        let work = match &b.named {
+            Some(named) if b.plan.gateway => named.deployment().consumer_lag,
+            Some(named) => named.work_time(message.number, self.now),
+            None => Duration::from_secs_f64(draw.exponential(0, WORK_SECONDS)),
+        };
+        let work = work.min(timeout / 2);
+        let mut answers = Vec::new();
+        if b.is_poison(message.number) {
+            // The worker crashes before it answers.
+        } else if draw.chance(1, b.plan.timeout) {
+            if draw.chance(2, LATE_SHARE) {
+                answers.push((timeout.mul_f64(LATE_AFTER), Answer::Finish));
+            }
+        } else if draw.chance(3, b.plan.requeue) {
+            let delay = (draw.unit(5) * REQUEUE_MS_MAX) as u64;
+            let delay = if draw.chance(4, AT_ONCE_SHARE) { 0 } else { delay };
+            answers.push((work, Answer::Requeue(Duration::from_millis(delay))));
+        } else if b.named.is_none() && draw.chance(6, TOUCH_SHARE) {
+            answers.push((timeout.mul_f64(0.6), Answer::Touch));
+            answers.push((timeout.mul_f64(1.2), Answer::Finish));
+        } else {
+            answers.push((work, Answer::Finish));
+        }
         answers
     }
 
@@ -339,7 +357,7 @@ impl World<'_> {
         self.record_broker(index, op, number);
         if is_taken {
             b.replica_ledger.frees_key(index, channel, number, answer);
-            self.note_job_answer(b, subscription, number, answer);
+            self.note_job_answer(b, subscription, reply);
         }
         if is_taken && !matches!(answer, Answer::Touch) {
             b.gateways.note_answered(number, channel);

@@ -74,6 +74,8 @@ pub(in crate::world) enum BrokerEvent {
     CompareSettings,
     /// An operator gives the topics their retention.
     SetRetention,
+    /// An operator ends the pause of a topic or a channel.
+    Resume { topic: u32, channel: Option<u32> },
     /// An operator rewinds a channel.
     Seek { number: u32 },
     /// An operator creates a channel with `from=oldest`.
@@ -145,6 +147,7 @@ impl BrokerEvent {
             Self::SetRetention => (105, 0),
             Self::Seek { number } => (106, number),
             Self::LateChannel { topic, .. } => (107, topic),
+            Self::Resume { topic, .. } => (108, topic),
         }
     }
 }

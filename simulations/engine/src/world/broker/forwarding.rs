@@ -249,7 +249,7 @@ impl World<'_> {
         for (place, part) in messages.chunks(part_len).enumerate() {
             let is_unreplicated =
                 b.named.as_ref().is_some_and(|it| it.is_unreplicated(part[0].number));
-            let mut part = Messages::of_keys(b, at, part);
+            let mut part = Messages::of_keys(b, at, part, self.broker_now(index).wall);
             let stored = self.on_topic(b, index, topic, |machine, topic| {
                 if place > 0 {
                     Executor::new(machine).end_chapters(topic);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use grapevine_broker::Now;
+use grapevine_broker::{Now, WorkerState};
 use grapevine_executor::{Executor, ExportStep, Host as _};
 use grapevine_gossip::ProducerId;
 use grapevine_protocol::Moment;
@@ -134,6 +134,10 @@ impl World<'_> {
                 b.ledger.counted(index, topic, &process.counts(topic, now))?;
             }
             self.check_policies(b, index, topic)?;
+            if b.workers.is_some() {
+                // The first call finds the dead letters, and this one stores them.
+                self.check_policies(b, index, topic)?;
+            }
         }
         b.hosts[index].store.remember(self.now);
         self.settle_broker(b, index);
@@ -188,6 +192,14 @@ impl World<'_> {
         let now = self.broker_now(index);
         let Some(mut brokers) = self.brokers.take() else { return };
         let b = &mut *brokers;
+        for (&(node, conn), &Conn { topic, channel, .. }) in
+            b.clients.conns.range((index, 0)..=(index, u64::MAX))
+        {
+            let to = Subscription { node, topic, channel, conn };
+            if let Some(process) = &mut b.hosts[node].process {
+                process.set_worker_state(to, WorkerState::Dismissed);
+            }
+        }
         self.disconnect(b, index, |_| true);
         self.finish_bookkeeping(b, index);
         let host = &mut b.hosts[index];

@@ -4,7 +4,7 @@ use grapevine_broker::{ChannelStats, DeadReason};
 use grapevine_replication::Leaving;
 
 use super::{Result, unreadable};
-use crate::broker::clients::Consumer;
+use crate::broker::clients::{Consumer, Reply};
 use crate::broker::jobs::{
     Continuity, DIES_ALONE, RATE_SLACK, REJECTED, USES_LIMITS, WITHIN_LIMITS,
 };
@@ -62,13 +62,11 @@ impl World<'_> {
     }
 
     /// Notes an answer that a node has taken.
-    pub(super) fn note_job_answer(
-        &self,
-        b: &mut Brokers,
-        from: Subscription,
-        number: u64,
-        answer: Answer,
-    ) {
+    pub(super) fn note_job_answer(&self, b: &mut Brokers, from: Subscription, reply: Reply) {
+        let Reply { id, number, answer, .. } = reply;
+        if let Some(workers) = &mut b.workers {
+            workers.answered((number, from.channel), id, answer, self.now);
+        }
         let now = self.broker_now(from.node);
         // A node that leaves may have handed the message over while it was in flight.
         let stays = b.hosts[from.node].leaving == Leaving::No;
@@ -98,6 +96,9 @@ impl World<'_> {
 
         let letter = process.finish_dead_letter(from, id);
         let letter = letter.map_err(|error| unreadable(from.node, from.topic, &error))?;
+        if let Some(letter) = &letter {
+            b.note_letter(from.node, letter)?;
+        }
         let is_right =
             letter.is_some_and(|it| it.reason == DeadReason::Rejected && it.detail == detail);
         // A damaged record cannot be copied.

@@ -52,7 +52,7 @@ impl Messages {
     }
 
     /// The messages of a publisher with keys, whose ids the ledger of homes has given.
-    pub(super) fn of_keys(b: &Brokers, at: LocalTopic, messages: &[Sent]) -> Self {
+    pub(super) fn of_keys(b: &Brokers, at: LocalTopic, messages: &[Sent], wall: i64) -> Self {
         let mut batch = Batch::new();
         let topic = b.hosts[at.node].process.as_ref().and_then(|process| process.topic(at.topic));
         let extractor = topic.and_then(|it| it.lock().key_extractor());
@@ -60,7 +60,9 @@ impl Messages {
             let key = b.named.as_ref().map_or(key_of(sent.number), |it| it.key_of(sent.number));
             let body = json_body(sent.number, key, sent.id as u64, b.plan.body_bytes);
             let keys = extractor.as_ref().map(|it| it.extract(&body, Named::default()));
-            batch.push_with_keys(&body, 0, keys.unwrap_or_default());
+            let delay = b.delay_of(sent.number);
+            let deliver_at = if delay.is_zero() { 0 } else { wall + delay.as_nanos() as i64 };
+            batch.push_with_keys(&body, deliver_at, keys.unwrap_or_default());
         }
         let numbers = messages.iter().map(|sent| sent.number).collect();
         Self { batch, numbers, ids: messages.iter().map(|sent| sent.id as u64).collect() }

@@ -111,6 +111,10 @@ impl World<'_> {
         let Some(&number) = named.queue(publisher).front() else { return };
         let topic = named.topic_of(publisher);
         b.observer.sent(number, self.now);
+        let delay = b.delay_of(number);
+        if let Some(workers) = &mut b.workers {
+            workers.sent(number, delay, self.now);
+        }
         let Some(entry) = self.node_for_publisher(b, named.first_choice(publisher)) else {
             return self.answer_publisher(b, publisher, Outcome::Refused);
         };
@@ -146,6 +150,9 @@ impl World<'_> {
         named.acknowledged(publisher);
         b.counters.acknowledged += 1;
         b.observer.acknowledged(oldest, self.now);
+        if let Some(workers) = &mut b.workers {
+            workers.acknowledged(oldest, self.now);
+        }
         if !named.queue(publisher).is_empty() {
             self.broker_after(Duration::ZERO, BrokerEvent::Send { publisher });
         }

@@ -58,6 +58,13 @@ impl World<'_> {
         if !is_there || !self.nodes[index].is_up() || host.leaving != Leaving::No {
             return Ok(());
         }
+        if b.workers.is_some() {
+            // A real node takes no request before it has the settings of the cluster.
+            if b.streams.of(index).is_empty() {
+                return Ok(());
+            }
+            return self.operate_on_jobs(b, LocalTopic { node: index, topic }, channel, draw);
+        }
         // The rules of homes and of replays know no pauses and no deletions.
         let only_drains = b.plan.homes.is_some() || b.plan.replays.has_retention();
         let requests = if only_drains { &[Request::Drain] } else { &REQUESTS[..] };
@@ -97,7 +104,7 @@ impl World<'_> {
             return;
         }
         let me = self.nodes[index].id;
-        let has_cluster_requests = b.plan.cluster_requests > 0.0;
+        let has_cluster_requests = b.plan.cluster_requests > 0.0 || b.workers.is_some();
         let now = self.broker_now(index);
         self.on_machine(b, index, |machine| {
             // Requests to the cluster end their own pauses, once these are checked.

@@ -42,6 +42,7 @@ impl World<'_> {
     /// Checks the queues of a topic once a second, and stores its dead letters.
     pub(super) fn check_policies(&self, b: &mut Brokers, index: usize, topic: u32) -> Result {
         let has_dead_letters = b.rules.max_attempts.is_some()
+            || b.workers.is_some()
             || b.named.as_ref().is_some_and(|named| named.policies().has_dead_letters());
         if b.rules == Rules::default() && !has_dead_letters {
             return Ok(());
@@ -64,6 +65,7 @@ impl World<'_> {
             b.counters.dead_letters += finished.len() as u64;
             b.ledger.note_dead_letters(local, &finished);
             for letter in &finished {
+                b.note_letter(index, letter)?;
                 let channel = names::channel_number(&letter.channel);
                 if let Some((number, channel)) = number(&letter.message.body).zip(channel) {
                     self.died_of_itself(b, index, number, channel)?;

@@ -71,6 +71,9 @@ impl World<'_> {
             return spare.map(Procedure::Add);
         }
         let node = members[draw.pick(0, members.len())];
+        if b.workers.is_some() {
+            return Some(Procedure::without_loss(draw, &members, spare, factor));
+        }
         let mut possible = Vec::new();
         if factor < members.len().min(3) {
             possible.push(Procedure::RaiseFactor);
@@ -94,6 +97,7 @@ impl World<'_> {
         let index = step.node().unwrap_or(0);
         match step {
             Step::Drain(_) => return self.drain_for_removal(index),
+            Step::UndoDrain(_) => self.with_brokers(|world, b| world.end_drain(b, index))?,
             Step::AwaitReplicas => return self.await_replicas(),
             Step::AwaitEnd(_) => return Ok(self.nodes[index].cluster.is_none()),
             Step::Forget(_) => return self.forget_everywhere(index),
@@ -110,15 +114,19 @@ impl World<'_> {
 
     fn check_progress(&mut self, step: Step) -> Result {
         let since = self.quiet_since.max(self.operated().operator.step_began());
-        if self.now.saturating_sub(since) < nanos(STEP_MAX) {
+        // A drain waits for the jobs that are running.
+        let job_max =
+            self.operated().plan.everything.as_ref().map(crate::plan::Everything::job_max);
+        if self.now.saturating_sub(since) < nanos(STEP_MAX + job_max.unwrap_or_default()) {
             return Ok(());
         }
         let mut what = format!("step={step:?}");
         self.with_brokers(|world, b| {
             for index in 0..world.nodes.len() {
                 let reasons = world.on_machine(b, index, |machine| {
-                    let needs =
-                        (step.node() == Some(index)).then(|| Executor::new(machine).needs());
+                    let needs = (step.node() == Some(index)).then(|| {
+                        (Executor::new(machine).needs(), Executor::new(machine).unfinished())
+                    });
                     let (replicator, now) = (machine.replicator(), machine.now().mono);
                     let (shortage, absent) =
                         (replicator.why_under_replicated(now), replicator.absent_nodes(now));

@@ -89,7 +89,7 @@ impl World<'_> {
     }
 
     /// Whether all faults have healed, and consumers have had time for all that can be delivered.
-    fn has_caught_up(&self, b: &Brokers) -> bool {
+    pub(super) fn has_caught_up(&self, b: &Brokers) -> bool {
         let time = if b.named.is_some() { b.plan.catch_up_time() } else { b.plan.settle_time() };
         let heal = self.plan.heal_at.filter(|_| self.plan.core.is_none());
         b.plan.consumers > 0 && heal.is_some_and(|heal| nanos(heal + time) <= self.now)
@@ -119,6 +119,11 @@ impl World<'_> {
         if b.is_replicated() && b.plan.homes.is_none() && b.named.is_none() {
             b.observer.excuse(|number, channel| b.replica_ledger.is_deleted(number, channel));
         }
+        if let Some(workers) = &b.workers {
+            b.observer.excuse(|number, channel| {
+                workers.may_be_dropped_on_request(number, channel.unwrap_or(0))
+            });
+        }
         if b.observer.misses_any() {
             self.find_unfinished(b);
         }
@@ -135,6 +140,9 @@ impl World<'_> {
         };
         let lost = results.total.lost;
         self.stats.results = Some(results);
+        if b.workers.is_some() {
+            return if self.may_destroy_messages(b) { Ok(()) } else { self.check_ends_of_jobs(b) };
+        }
         // The ledgers check this more closely, but do not follow named topics.
         if lost > 0 && b.named.is_some() && !self.may_destroy_messages(b) {
             return Err(violation("R2", "kept", 0, format!("lost={lost} without-a-cause")));

@@ -69,6 +69,9 @@ impl World<'_> {
                 world.broker_later(ANSWERS_CHECK_PERIOD, index, BrokerEvent::StopStep);
                 return Ok(());
             }
+            if let Some(workers) = &mut b.workers {
+                workers.note_stop();
+            }
             let step = world.on_machine(b, index, |machine| stop.step(Executor::new(machine)));
             b.hosts[index].stop = Some(stop);
             let mut next_at = world.now;

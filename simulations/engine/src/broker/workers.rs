@@ -1,0 +1,306 @@
+//! Follows each job across all nodes, for the rules W1 to W5.
+//!
+//! This ledger knows only what clients saw and what operators asked for. It never looks into a
+//! node, so a node that forgets something cannot make the ledger forget it too. All times are ns of
+//! the run.
+
+mod requests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use grapevine_broker::{DeadLetter, DeadReason, Overflow, Rules};
+
+pub(crate) use self::requests::Effect;
+use self::requests::Requests;
+use super::process::{Answer, Delivered};
+use super::requests::SKEW_NS_MAX;
+use crate::oracle::Rule;
+use crate::outcome::Violation;
+use crate::world::nanos;
+
+const NOT_EARLY: Rule = Rule::new("W1", "waits-its-time");
+const ATTEMPTS_GROW: Rule = Rule::new("W2", "attempts-grow");
+const DIES_OF_FAILURES: Rule = Rule::new("W3", "dies-of-failures");
+const ENDS: Rule = Rule::new("W4", "job-ends");
+const STAYS_FINISHED: Rule = Rule::new("W5", "stays-finished");
+
+/// A message as its publisher knows it.
+#[derive(Clone, Copy, Debug)]
+struct Published {
+    sent_at: u64,
+    delay: Duration,
+    /// The time of its `OK`, or of its last return from the dead letters. `u64::MAX`: no `OK` yet.
+    last_stored_at: u64,
+}
+
+/// One message in one channel.
+#[derive(Debug, Default)]
+struct Job {
+    /// By message id. A publisher's retry and a returned dead letter have new ones.
+    histories: BTreeMap<u64, History>,
+    /// Whether a worker has done it, or it is a dead letter.
+    has_ended: bool,
+    returned_at: Option<u64>,
+}
+
+/// The deliveries of a job under one id.
+#[derive(Clone, Copy, Debug, Default)]
+struct History {
+    last: Run,
+    requeue: Option<Requeue>,
+    /// Whether a node has accepted a FIN.
+    is_finished: bool,
+    /// Whether any worker has failed at it, or is going to.
+    has_failed: bool,
+    /// Whether it was running while nodes moved messages. Such a job may start again.
+    was_moved_running: bool,
+}
+
+/// One delivery.
+#[derive(Clone, Copy, Debug, Default)]
+struct Run {
+    began_at: u64,
+    attempts: u16,
+    is_open: bool,
+}
+
+/// A REQ that a node has accepted.
+#[derive(Clone, Copy, Debug)]
+struct Requeue {
+    of: Run,
+    due: u64,
+}
+
+/// The jobs of a run with `everything`.
+#[derive(Debug)]
+pub(crate) struct WorkerLedger {
+    channels: u32,
+    /// The rules that operators have set so far. A node may follow any of them.
+    policies: Vec<Rules>,
+    messages: BTreeMap<u64, Published>,
+    jobs: BTreeMap<(u64, u32), Job>,
+    letters: Vec<DeadLetter>,
+    requests: Requests,
+    has_had_fault: bool,
+}
+
+impl WorkerLedger {
+    pub(crate) fn new(channels: u32, rules: Rules) -> Self {
+        Self {
+            channels,
+            policies: vec![rules],
+            messages: BTreeMap::new(),
+            jobs: BTreeMap::new(),
+            letters: Vec::new(),
+            requests: Requests::default(),
+            has_had_fault: false,
+        }
+    }
+
+    pub(crate) fn sent(&mut self, number: u64, delay: Duration, now: u64) {
+        let first = Published { sent_at: now, delay, last_stored_at: u64::MAX };
+        self.messages.entry(number).or_insert(first);
+    }
+
+    pub(crate) fn acknowledged(&mut self, number: u64, now: u64) {
+        self.messages.entry(number).and_modify(|it| it.last_stored_at = now);
+    }
+
+    pub(crate) fn policy_set(&mut self, rules: Rules) {
+        self.policies.push(rules);
+    }
+
+    pub(crate) fn requested(&mut self, channel: Option<u32>, effect: Effect, now: u64) {
+        self.requests.add(now, channel, effect);
+    }
+
+    /// Notes a crash or a partition. It may repeat jobs, and take back their last attempts.
+    pub(crate) const fn note_fault(&mut self) {
+        self.has_had_fault = true;
+    }
+
+    /// Notes that a node stops, which does not wait for the jobs that are running.
+    pub(crate) fn note_stop(&mut self) {
+        for history in self.jobs.values_mut().flat_map(|job| job.histories.values_mut()) {
+            history.was_moved_running |= history.last.is_open;
+        }
+    }
+
+    /// W1, W2 and W5: checks a job that a worker at `node` has got.
+    pub(crate) fn delivered(
+        &mut self,
+        node: usize,
+        channel: u32,
+        message: Delivered,
+        now: u64,
+    ) -> Result<(), Violation> {
+        let Delivered { id, attempts, number } = message;
+        let published = self.messages[&number];
+        let job = self.jobs.entry((number, channel)).or_default();
+        let history = job.histories.entry(id).or_default();
+        history.last = Run { began_at: now, attempts, is_open: true };
+        let broken = |rule: Rule, what: String| {
+            Err(rule.broken(node, format!("channel=c{channel} message={number} {what}")))
+        };
+        let early = |due: u64| format!("early={}ms", (due - now) / 1_000_000);
+
+        // An operator may have made a dead letter of a delayed job, which comes back at once.
+        let due = published.sent_at + nanos(published.delay);
+        if now + SKEW_NS_MAX < due && job.returned_at.is_none() {
+            return broken(NOT_EARLY, early(due));
+        }
+        if self.has_had_fault || history.was_moved_running {
+            return Ok(());
+        }
+
+        let may_be_replayed =
+            |since| self.requests.may_replay(channel, published.last_stored_at, since);
+        // A replay delivers each copy of a job, and a returned dead letter is a copy in the log.
+        let is_replayed =
+            self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
+        if history.is_finished {
+            if is_replayed {
+                return Ok(());
+            }
+            return broken(STAYS_FINISHED, format!("attempts={attempts}"));
+        }
+        let Some(requeue) = history.requeue.filter(|it| !may_be_replayed(it.of.began_at)) else {
+            return Ok(());
+        };
+        if now + SKEW_NS_MAX < requeue.due {
+            return broken(NOT_EARLY, early(requeue.due));
+        }
+        // If a new policy allows fewer attempts, a lost connection repeats the last of them.
+        let limits = self.policies.iter().skip(1).filter_map(|rules| rules.max_attempts);
+        if attempts < limits.fold(requeue.of.attempts + 1, u16::min) {
+            return broken(
+                ATTEMPTS_GROW,
+                format!("attempts={attempts} after={}", requeue.of.attempts),
+            );
+        }
+        Ok(())
+    }
+
+    /// Notes that a worker is going to requeue a job, or let it time out.
+    pub(crate) fn will_fail(&mut self, channel: u32, message: Delivered) {
+        let job = self.jobs.entry((message.number, channel)).or_default();
+        job.histories.entry(message.id).or_default().has_failed = true;
+    }
+
+    /// Notes an answer for which its worker has got no error.
+    pub(crate) fn answered(&mut self, job: (u64, u32), id: u64, answer: Answer, now: u64) {
+        let Some(job) = self.jobs.get_mut(&job) else { return };
+        let Some(history) = job.histories.get_mut(&id) else { return };
+        match answer {
+            Answer::Finish => {
+                history.is_finished = true;
+                job.has_ended = true;
+            }
+            Answer::Requeue(delay) => {
+                let attempts = history.last.attempts;
+                let wait = |rules: &Rules| match rules.max_attempts {
+                    // The job is due at once to become a dead letter, unless the policy changes.
+                    Some(max) if attempts >= max => Duration::ZERO,
+                    _ => rules.backoff.map_or(delay, |it| it.least_delay(attempts).max(delay)),
+                };
+                let wait = self.policies.iter().map(wait).min().unwrap_or(delay);
+                history.requeue = Some(Requeue { of: history.last, due: now + nanos(wait) });
+            }
+            Answer::Touch | Answer::Unseen => return,
+        }
+        history.last.is_open = false;
+    }
+
+    /// W3: checks a dead letter that `node` has stored, and keeps it for the operator.
+    pub(crate) fn died(
+        &mut self,
+        node: usize,
+        (number, channel): (u64, u32),
+        letter: &DeadLetter,
+    ) -> Result<(), Violation> {
+        let job = self.jobs.entry((number, channel)).or_default();
+        job.has_ended = true;
+        self.letters.push(letter.clone());
+        if letter.reason != DeadReason::MaxAttempts {
+            return Ok(());
+        }
+
+        let history = job.histories.get(&letter.message.id).copied().unwrap_or_default();
+        let mut limits = self.policies.iter().filter_map(|rules| rules.max_attempts);
+        let is_used_up = limits.any(|max| letter.attempts >= max);
+        // A lower limit also ends the jobs whose earlier attempts were only interrupted.
+        let may_have_failed = history.has_failed || self.has_had_fault || self.policies.len() > 1;
+        if is_used_up && may_have_failed {
+            return Ok(());
+        }
+        let what = format!("channel=c{channel} message={number} attempts={}", letter.attempts);
+        Err(DIES_OF_FAILURES.broken(node, what))
+    }
+
+    /// The dead letters of a channel.
+    pub(crate) fn letters(&self, channel: &str) -> impl Iterator<Item = &DeadLetter> {
+        self.letters.iter().filter(move |letter| letter.channel.as_str() == channel)
+    }
+
+    /// Notes that a node has taken all dead letters of a channel back.
+    pub(crate) fn returned(&mut self, channel: u32, now: u64) {
+        let name = super::names::channel(channel);
+        for letter in self.letters.extract_if(.., |letter| letter.channel == name) {
+            let Some(number) = super::policies::number(&letter.message.body) else { continue };
+            let job = self.jobs.entry((number, channel)).or_default();
+            job.has_ended = false;
+            job.returned_at = Some(now);
+            self.messages.entry(number).and_modify(|it| it.last_stored_at = now);
+        }
+    }
+
+    /// W4: each acknowledged job has ended, unless it was dropped as the manual says. `is_waiting`
+    /// tells whether an operator can still find it in its channel.
+    pub(crate) fn all_ended(&self, is_waiting: impl Fn(u64, u32) -> bool) -> Result<(), Violation> {
+        let unseen = Job::default();
+        for (&number, published) in
+            self.messages.iter().filter(|(_, it)| it.last_stored_at < u64::MAX)
+        {
+            for channel in 0..self.channels {
+                let job = self.jobs.get(&(number, channel)).unwrap_or(&unseen);
+                let may_be_dropped = self.may_be_dropped_on_request(number, channel)
+                    || self.may_expire(published, channel, job);
+                if !job.has_ended && !may_be_dropped && !is_waiting(number, channel) {
+                    let is_returned = job.returned_at.is_some();
+                    let what =
+                        format!("channel=c{channel} message={number} returned={is_returned}");
+                    return Err(ENDS.broken(0, what));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether an operator may have dropped a job.
+    pub(crate) fn may_be_dropped_on_request(&self, number: u64, channel: u32) -> bool {
+        let returned_at = self.jobs.get(&(number, channel)).and_then(|job| job.returned_at);
+        self.messages.get(&number).is_some_and(|&Published { sent_at, .. }| {
+            self.requests.may_drop(channel, sent_at, returned_at.unwrap_or(sent_at))
+        })
+    }
+
+    /// Whether `message_ttl` or `drop_oldest` may drop a job. They spare one that was requeued, or
+    /// returned from the dead letters.
+    fn may_expire(&self, published: &Published, channel: u32, job: &Job) -> bool {
+        let drops = |rules: &Rules| {
+            rules.message_ttl.is_some() || rules.overflow == Some(Overflow::DropOldest)
+        };
+        let is_remembered = |history: &History| {
+            let is_replayed = |it: Requeue| {
+                self.requests.may_replay(channel, published.last_stored_at, it.of.began_at)
+            };
+            !self.has_had_fault
+                && !history.was_moved_running
+                && history.requeue.is_some_and(|it| !is_replayed(it))
+        };
+        self.policies.iter().any(drops)
+            && job.returned_at.is_none()
+            && !job.histories.values().any(is_remembered)
+    }
+}

@@ -1,0 +1,64 @@
+//! The requests of operators that may drop a job, or bring it again.
+
+use std::time::Duration;
+
+use crate::broker::requests::SKEW_NS_MAX;
+use crate::world::nanos;
+
+/// For how long after an emptying or a deletion new messages may go with it.
+const DROP_TIME: Duration = grapevine_executor::DROP_WAIT;
+
+/// The time in which a replay reaches all chapters, although nodes restart and hand them over.
+const REPLAY_TIME: Duration = Duration::from_secs(15);
+
+/// What a request does. Times are ns of the run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Effect {
+    /// It drops all that was published so far.
+    Drop,
+    /// It delivers the jobs from a time on again. With `drops`, it drops the earlier ones.
+    Replay { from: u64, drops: bool },
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Made {
+    at: u64,
+    /// `None` stands for the whole topic.
+    channel: Option<u32>,
+    effect: Effect,
+}
+
+/// Such requests, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Requests(Vec<Made>);
+
+impl Requests {
+    pub(super) fn add(&mut self, at: u64, channel: Option<u32>, effect: Effect) {
+        self.0.push(Made { at, channel, effect });
+    }
+
+    fn of(&self, channel: u32) -> impl Iterator<Item = &Made> {
+        self.0.iter().filter(move |it| it.channel.is_none_or(|only| only == channel))
+    }
+
+    /// Whether a request may have dropped a job that was first sent at `sent_at`, and that has been
+    /// in its channel since `entered_at`.
+    pub(super) fn may_drop(&self, channel: u32, sent_at: u64, entered_at: u64) -> bool {
+        self.of(channel).any(|made| match made.effect {
+            Effect::Drop => entered_at < made.at + nanos(DROP_TIME),
+            Effect::Replay { from, drops } => {
+                drops && sent_at < from + SKEW_NS_MAX && entered_at < made.at + nanos(DROP_TIME)
+            }
+        })
+    }
+
+    /// Whether a replay may have begun a job anew after `since`. It was stored by `stored_at`.
+    pub(super) fn may_replay(&self, channel: u32, stored_at: u64, since: u64) -> bool {
+        self.of(channel).any(|made| match made.effect {
+            Effect::Replay { from, .. } => {
+                from < stored_at.saturating_add(SKEW_NS_MAX) && since < made.at + nanos(REPLAY_TIME)
+            }
+            Effect::Drop => false,
+        })
+    }
+}

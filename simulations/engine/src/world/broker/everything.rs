@@ -1,0 +1,98 @@
+//! The publishers and workers of a run with `everything`. `requests` has its operator.
+
+mod requests;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use grapevine_broker::DeadLetter;
+
+use super::Result;
+use crate::broker::observer::Place;
+use crate::broker::policies::number;
+use crate::broker::process::{Answer, Delivered};
+use crate::broker::{ANSWER, Brokers, JOB, names};
+use crate::plan::Everything;
+use crate::world::{World, nanos};
+
+/// Share of the jobs that take long. Their workers touch them.
+const LONG_SHARE: f64 = 0.03;
+
+/// Average time of the other jobs.
+const SHORT_SECONDS: f64 = 0.03;
+
+/// Share of the requeues that ask for a delay.
+const DELAY_SHARE: f64 = 0.5;
+
+impl Brokers {
+    /// The delay with which a message is published.
+    pub(super) fn delay_of(&self, number: u64) -> Duration {
+        let draw = self.rng.draw(&[JOB, number]);
+        let is_deferred = self.workers.is_some() && draw.chance(2, self.plan.deferred);
+        if is_deferred { self.plan.defer_max.mul_f64(draw.unit(3)) } else { Duration::ZERO }
+    }
+
+    /// Tells the workers' ledger of a dead letter that a node has stored.
+    pub(super) fn note_letter(&mut self, node: usize, letter: &DeadLetter) -> Result {
+        let job = number(&letter.message.body).zip(names::channel_number(&letter.channel));
+        match self.workers.as_mut().zip(job) {
+            Some((workers, job)) => workers.died(node, job, letter),
+            None => Ok(()),
+        }
+    }
+}
+
+impl World<'_> {
+    /// Lets a worker at `node` begin a job. Returns its answers, each with the time until it.
+    pub(super) fn work_on_any_job(
+        &self,
+        b: &mut Brokers,
+        node: usize,
+        channel: u32,
+        message: Delivered,
+    ) -> Vec<(Duration, Answer)> {
+        let Some(workers) = &mut b.workers else { return Vec::new() };
+        if let Err(violation) = workers.delivered(node, channel, message, self.now) {
+            b.broken_rule.get_or_insert(violation);
+        }
+
+        let draw = b.rng.draw(&[ANSWER, message.number, u64::from(channel), self.now]);
+        let job_max = b.plan.everything.as_ref().map_or(Duration::ZERO, Everything::job_max);
+        let work = match !self.is_healed && draw.chance(0, LONG_SHARE) {
+            true => job_max.mul_f64(draw.unit(1)),
+            false => Duration::from_secs_f64(draw.exponential(1, SHORT_SECONDS)),
+        };
+        let touches = (1..).map(|count| b.plan.msg_timeout / 2 * count).take_while(|at| *at < work);
+        let mut answers = Vec::from_iter(touches.map(|at| (at, Answer::Touch)));
+
+        // No job fails after the healing, so that all backoffs end within the run.
+        let may_fail = self.plan.heal_at.is_none_or(|heal| self.now + nanos(work) < nanos(heal));
+        if may_fail && draw.chance(2, b.plan.timeout) {
+            workers.will_fail(channel, message);
+        } else if may_fail && draw.chance(3, b.plan.requeue) {
+            workers.will_fail(channel, message);
+            let share = if draw.chance(4, DELAY_SHARE) { draw.unit(5) } else { 0.0 };
+            answers.push((work, Answer::Requeue(b.plan.defer_max.mul_f64(share))));
+        } else {
+            answers.push((work, Answer::Finish));
+        }
+        answers
+    }
+
+    /// Checks W4 at the end of a run, if all nodes are back.
+    pub(super) fn check_ends_of_jobs(&self, b: &Brokers) -> Result {
+        let Some(workers) = b.workers.as_ref().filter(|_| self.has_caught_up(b)) else {
+            return Ok(());
+        };
+        let mut waiting = BTreeSet::new();
+        for (index, host) in b.hosts.iter().enumerate() {
+            let now = self.broker_now(index);
+            for (place, numbers) in host.process.iter().flat_map(|it| it.unfinished(now)) {
+                if let Place::Channel(channel) = place {
+                    waiting.extend(numbers.into_iter().map(|number| (number, channel)));
+                }
+            }
+        }
+        workers.all_ended(|number, channel| waiting.contains(&(number, channel)))
+    }
+}
