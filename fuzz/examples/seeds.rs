@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use foca::Codec;
+use grapevine_fuzz::replication::{RECEIVER, SENDER, connected, frames_after};
 use grapevine_fuzz::{PEER, PEER_EPOCH, envelope, joined, peer};
 use grapevine_gossip::change_request::{ChangeKind, ChangeRequest};
 use grapevine_gossip::codec::{SwimCodec, encode};
@@ -16,6 +17,8 @@ use grapevine_gossip::message::{
 use grapevine_gossip::node_state::{Delta, Key, Op, Value};
 use grapevine_gossip::producer::{KeyIds, ProducerRecord};
 use grapevine_gossip::{NodeId, Producer, ProducerId};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_replication::{Input, ReplicaTarget};
 
 fn main() -> io::Result<()> {
     let nothing = Datagram { swim: &[], message: None };
@@ -32,7 +35,26 @@ fn main() -> io::Result<()> {
         [&[3, 0, 0, 0, 2][..], b"ab", &[0, 0, 0, 0, 0, 0, 0, 9], &frames].concat();
     write("framing", &[framed])?;
     write("commands", &commands())?;
-    write("http", &http())
+    write("http", &http())?;
+    write_replication()
+}
+
+/// Writes the state of a new chapter, and the frames with which a node tells another of it.
+fn write_replication() -> io::Result<()> {
+    let now = Moment::default();
+    let mut sender = connected(SENDER, RECEIVER);
+    for frame in frames_after(&mut connected(RECEIVER, SENDER), 0) {
+        sender.handle(now, Input::Frame { from: RECEIVER, bytes: &frame });
+    }
+    let topic = TopicName::new("t").expect("a name");
+    let channels = [ChannelName::new("c").expect("a name")].into();
+    let target = ReplicaTarget { factor: 2, min: 1 };
+    let chapter = sender.begin(now, &topic, &channels, false, target).expect("one node is enough");
+
+    let file = sender.state(&chapter).expect("it has begun").0.encode();
+    // The target adds the checksum.
+    write("chapter_state", &[file[..file.len() - 4].to_vec()])?;
+    write("replication", &[joined(&frames_after(&mut sender, 1))])
 }
 
 fn write(target: &str, inputs: &[Vec<u8>]) -> io::Result<()> {

@@ -1,5 +1,7 @@
 //! Code that several targets share: a node for their input, and the split of input into messages.
 
+pub mod replication;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
