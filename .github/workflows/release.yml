@@ -11,6 +11,9 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -29,7 +32,7 @@ jobs:
 
   # The only job that may write. It runs no code of the repository.
   publish:
-    needs: [test, build]
+    needs: [test, nightly, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

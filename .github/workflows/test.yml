@@ -20,7 +20,7 @@ jobs:
       matrix:
         include:
           - { name: all, parts: "" }
-          - { name: simulator, parts: simulator }
+          - { name: optimised, parts: optimised }
           - { name: upgrade, parts: upgrade }
     name: ${{ matrix.name }}
     runs-on: ubuntu-24.04

@@ -90,7 +90,7 @@ fn measure(admin: &Stock, node: &str, limit: Cost, tries: usize, is_whole: bool)
 }
 
 #[test]
-#[ignore = "a long run; `.ci/run simulator` runs it"]
+#[ignore = "a long run; `.ci/run optimised` runs it"]
 fn a_hundred_nodes_with_a_thousand_topics_make_quick_pages() {
     let nodes = Nodes::start(NODES);
     let link = tempfile::tempdir().expect("temporary folder");

@@ -11,7 +11,7 @@ fn peak_kilobytes(node: &Nsqd) -> u64 {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn tiny_lines_take_little_memory_and_a_limit_refuses_them_as_a_whole() {
     if is_reference() {
         return;

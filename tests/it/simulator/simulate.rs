@@ -54,7 +54,7 @@ fn a_scenario_runs_and_is_told_in_a_table_and_a_sentence() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn a_failure_is_three_lines_that_can_be_used() {
     let dir = TempDir::new().unwrap();
     let outcome = failing(dir.path());
@@ -86,7 +86,7 @@ fn a_failure_is_three_lines_that_can_be_used() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn a_failure_is_told_though_nothing_can_be_written() {
     let dir = TempDir::new().unwrap();
     let nowhere = dir.path().join("file");
@@ -133,7 +133,7 @@ fn words_that_did_not_get_out_are_no_success() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn a_case_is_replayed_bit_for_bit_and_looked_into() {
     let dir = TempDir::new().unwrap();
     failing(dir.path());
@@ -160,7 +160,7 @@ fn a_case_is_replayed_bit_for_bit_and_looked_into() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn a_page_of_a_case_says_the_command_that_makes_it_again() {
     let dir = TempDir::new().unwrap();
     failing(dir.path());
@@ -176,7 +176,7 @@ fn a_page_of_a_case_says_the_command_that_makes_it_again() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn what_is_not_in_a_run_is_not_looked_for_in_silence() {
     let dir = TempDir::new().unwrap();
     failing(dir.path());
@@ -244,7 +244,7 @@ fn mistakes_end_with_two_and_say_what_would_be_right() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn a_swarm_comes_to_the_same_digest_whatever_the_threads_and_the_surroundings() {
     let dir = TempDir::new().unwrap();
     let words = ["swarm", "partition-5", "--seeds", "0..12", "--check", "twice=1.0", "--json"];
@@ -322,7 +322,7 @@ fn what_there_is_to_know_is_printed() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn the_simulator_tests_itself() {
     let dir = TempDir::new().unwrap();
     // A few seeds show that each check works. `.ci/run` runs the usual number on a release build.
@@ -334,7 +334,7 @@ fn the_simulator_tests_itself() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn a_run_is_drawn_in_every_format_there_is() {
     let dir = TempDir::new().unwrap();
     for (format, file, begins) in [
@@ -354,7 +354,7 @@ fn a_run_is_drawn_in_every_format_there_is() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn what_the_protocol_promises_is_measured_beside_its_targets() {
     let dir = TempDir::new().unwrap();
     let words = ["report", "--nodes", "5", "--runs", "2", "--only", "change,hang,idle"];
@@ -399,7 +399,7 @@ fn a_scenario_is_reported_along_the_axis_it_names() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn a_swarm_is_compared_with_an_earlier_one() {
     let dir = TempDir::new().unwrap();
     let write = ["swarm", "partition-5", "--seeds", "0..10", "--write-baseline", "b.json", "-q"];

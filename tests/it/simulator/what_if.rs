@@ -76,7 +76,7 @@ fn the_role_read_is_enough_and_the_durability_is_that_of_the_node() {
 }
 
 #[test]
-#[ignore = "slow without optimisation; `.ci/run simulator` runs it"]
+#[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn config_files_are_guarded_and_a_saved_scenario_repeats_its_row() {
     let dir = TempDir::new().unwrap();
     let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
