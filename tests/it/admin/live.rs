@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::nodes::Nodes;
-use crate::support::{Cluster, Deadline, LIMIT, Nsqd, Stock, eventually, is_reference, request};
+use crate::support::{Cluster, Deadline, LIMIT, Nsqd, Stock, eventually, request};
 
 /// A browser with an open page.
 struct Viewer(BufReader<TcpStream>);
@@ -40,9 +40,6 @@ impl Viewer {
 
 #[test]
 fn an_open_page_hears_of_new_messages_and_ends_with_its_node() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(1);
     let node = &cluster.nodes[0];
     node.create_channel("t", "c");
@@ -92,9 +89,6 @@ fn ten_viewers_cost_what_one_costs_and_none_costs_nothing() {
 
 #[test]
 fn what_one_caller_is_told_another_is_not_shown() {
-    if is_reference() {
-        return;
-    }
     let folder = tempfile::tempdir().expect("temporary folder");
     let client = |secret: &&str| format!("[[client]]\nsecret = \"{secret}\"\nhttp = [\"admin\"]\n");
     let file = |name, clients: &[&str]| {

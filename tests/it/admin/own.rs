@@ -6,7 +6,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::nodes::Nodes;
-use crate::support::{Cluster, Response, Stock, eventually, is_reference, request};
+use crate::support::{Cluster, Response, Stock, eventually, request};
 
 /// The header that a browser sends with a form.
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
@@ -20,10 +20,7 @@ struct Bench {
 
 impl Bench {
     #[track_caller]
-    fn start() -> Option<Self> {
-        if is_reference() {
-            return None;
-        }
+    fn start() -> Self {
         let cluster = Cluster::of(3);
         for node in &cluster.nodes {
             node.create_channel("t", "c");
@@ -34,7 +31,7 @@ impl Bench {
         symlink(env!("CARGO_BIN_EXE_grapevine"), &program).expect("a link");
         // nsqadmin accepts the HTTP address of any node as a lookup.
         let lookups: Vec<String> = cluster.nodes.iter().map(|node| node.http()).collect();
-        Some(Self { admin: Stock::nsqadmin(&program, &lookups), cluster, link })
+        Self { admin: Stock::nsqadmin(&program, &lookups), cluster, link }
     }
 
     #[track_caller]
@@ -61,7 +58,7 @@ impl Bench {
 
 #[test]
 fn only_the_api_names_nodes_that_lack_a_channel() {
-    let Some(bench) = Bench::start() else { return };
+    let bench = Bench::start();
     bench.cluster.nodes[0].create_channel("t", "one");
     let answer = bench.ask("POST", "/api/topics/t/one", &[], r#"{"action":"pause"}"#);
     assert!(answer.status == 200 && answer.text().contains("CHANNEL_NOT_FOUND"));
@@ -70,7 +67,7 @@ fn only_the_api_names_nodes_that_lack_a_channel() {
 
 #[test]
 fn every_button_of_the_pages_does_what_it_says_on_all_nodes() {
-    let Some(bench) = Bench::start() else { return };
+    let bench = Bench::start();
     let paused = |of: &str| {
         let stats = bench.cluster.nodes.iter().map(|node| node.channel_stats("t", "c"));
         stats.map(|stats| stats["paused"].clone()).all(|is| is == json!(of == "pause"))
@@ -101,7 +98,7 @@ fn every_button_of_the_pages_does_what_it_says_on_all_nodes() {
 
 #[test]
 fn any_node_shows_and_changes_the_whole_cluster() {
-    let Some(bench) = Bench::start() else { return };
+    let bench = Bench::start();
     let node = bench.cluster.nodes[1].http();
     let ask = |method, path: &str, headers: &[&str], body: &str| {
         request(&node, method, path, headers, body.as_bytes()).expect("the node answers")
@@ -135,7 +132,7 @@ fn any_node_shows_and_changes_the_whole_cluster() {
 
 #[test]
 fn another_sites_page_cannot_press_a_button() {
-    let Some(bench) = Bench::start() else { return };
+    let bench = Bench::start();
     for evil in ["Origin: http://evil.example", "Sec-Fetch-Site: cross-site"] {
         for (path, body) in
             [("/topics/t", "action=delete"), ("/api/topics/t", r#"{"action":"empty"}"#)]
@@ -149,7 +146,7 @@ fn another_sites_page_cannot_press_a_button() {
 
 #[test]
 fn a_node_that_hangs_costs_its_own_row() {
-    let Some(bench) = Bench::start() else { return };
+    let bench = Bench::start();
     // A page that waited for the timeout of its requests would never come.
     let lookups = Vec::from_iter(bench.cluster.nodes.iter().map(|node| node.http()));
     let timeouts = ["-http-client-connect-timeout=1h", "-http-client-request-timeout=1h"];
@@ -185,9 +182,6 @@ fn the_cluster_page_says_who_has_not_heard_of_which_topic() {
 
 #[test]
 fn the_cluster_remembers_who_came_and_went() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     cluster.wait_until_known(&[0, 1, 2]);
     // Of a node that has left, only the gossip address is known.

@@ -6,8 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Nsqd, Stock, eventually, eventually_ok, for_a_while, is_reference, request,
-    stock_program,
+    Cluster, Nsqd, Stock, eventually, eventually_ok, for_a_while, request, stock_program,
 };
 
 /// Three nodes, `t/c` on two of them, and an nsqadmin that asks all three.
@@ -18,10 +17,7 @@ struct Bench {
 
 impl Bench {
     #[track_caller]
-    fn start(flags: &[&str]) -> Option<Self> {
-        if is_reference() {
-            return None;
-        }
+    fn start(flags: &[&str]) -> Self {
         let program = stock_program("nsqadmin");
         let cluster = Cluster::with(3, flags);
         for index in [0, 2] {
@@ -29,7 +25,7 @@ impl Bench {
         }
         cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 2]);
         let lookups: Vec<String> = cluster.nodes.iter().map(|node| node.lookup_http()).collect();
-        Some(Self { admin: Stock::nsqadmin(&program, &lookups), cluster })
+        Self { admin: Stock::nsqadmin(&program, &lookups), cluster }
     }
 
     /// Sends a request that must succeed on all nodes.
@@ -90,7 +86,7 @@ fn has_no_topic(node: &Nsqd, topic: &str) -> bool {
 #[test]
 #[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqadmin_shows_every_node_topic_and_channel_once() {
-    let Some(bench) = Bench::start(&[]) else { return };
+    let bench = Bench::start(&[]);
     bench.publish();
     assert_eq!(bench.topics(""), json!(["t"]));
     let nodes = bench.stats("/api/nodes")["nodes"].clone();
@@ -123,7 +119,7 @@ fn nsqadmin_shows_every_node_topic_and_channel_once() {
 #[test]
 #[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqadmin_pauses_resumes_and_empties_topics_and_channels_on_every_node() {
-    let Some(bench) = Bench::start(&[]) else { return };
+    let bench = Bench::start(&[]);
     let topic_of = |index: usize| {
         let stats = bench.cluster.nodes[index].get("/stats?format=json&topic=t").json();
         stats["topics"][0].clone()
@@ -154,7 +150,7 @@ fn nsqadmin_pauses_resumes_and_empties_topics_and_channels_on_every_node() {
 #[test]
 #[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqadmin_creates_and_deletes_topics_and_channels_for_good() {
-    let Some(bench) = Bench::start(&[]) else { return };
+    let bench = Bench::start(&[]);
     bench.act("POST", "/api/topics", &json!({ "topic": "named" }));
     assert_eq!(bench.topics(""), json!(["named", "t"]));
     bench.act("POST", "/api/topics", &json!({ "topic": "named", "channel": "ch" }));
@@ -193,7 +189,7 @@ fn nsqadmin_creates_and_deletes_topics_and_channels_for_good() {
 #[test]
 #[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqadmin_takes_a_topic_off_one_node_by_a_tombstone() {
-    let Some(bench) = Bench::start(&["-tombstone-lifetime=4s"]) else { return };
+    let bench = Bench::start(&["-tombstone-lifetime=4s"]);
     bench.act("DELETE", &format!("/api/nodes/{}", bench.node(0)), &json!({ "topic": "t" }));
     bench.cluster.wait_for_lookup("t", &[0, 1, 2], &[2]);
     assert!(has_no_topic(&bench.cluster.nodes[0], "t"), "the node has deleted it");
@@ -212,9 +208,6 @@ fn nsqadmin_takes_a_topic_off_one_node_by_a_tombstone() {
 
 #[test]
 fn a_topic_and_its_channels_list_the_publishers() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     let mut publisher = node.client();

@@ -5,15 +5,10 @@ use std::io::Write;
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
-use crate::support::{
-    Cluster, FixedPorts, Nsqd, eventually, for_a_while, get, is_reference, put_pipe,
-};
+use crate::support::{Cluster, FixedPorts, Nsqd, eventually, for_a_while, get, put_pipe};
 
 #[test]
 fn any_node_answers_lookup_for_topics_of_all_nodes() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(3);
     for index in 0..3 {
         cluster.nodes[index].create_channel("shared", &format!("c{index}"));
@@ -33,9 +28,6 @@ fn any_node_answers_lookup_for_topics_of_all_nodes() {
 
 #[test]
 fn a_deleted_topic_is_gone_everywhere_and_stays_gone() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(3);
     cluster.nodes[1].create_channel("t", "c");
     cluster.wait_for_lookup("t", &[0, 1, 2], &[1]);
@@ -51,9 +43,6 @@ fn a_deleted_topic_is_gone_everywhere_and_stays_gone() {
 
 #[test]
 fn a_killed_node_leaves_the_answers_and_comes_back_once() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     for index in [0, 2] {
         cluster.nodes[index].create_channel("t", "c");
@@ -70,9 +59,6 @@ fn a_killed_node_leaves_the_answers_and_comes_back_once() {
 
 #[test]
 fn a_node_that_is_stopped_says_goodbye() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     cluster.nodes[1].create_channel("t", "c");
     cluster.wait_for_lookup("t", &[0, 1, 2], &[1]);
@@ -90,9 +76,6 @@ fn a_node_that_is_stopped_says_goodbye() {
 
 #[test]
 fn a_cluster_works_on_without_its_seed() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     let dead = cluster.nodes[0].gossip();
     cluster.nodes[0].kill();
@@ -112,9 +95,6 @@ fn a_cluster_works_on_without_its_seed() {
 
 #[test]
 fn a_seed_that_starts_last_is_found() {
-    if is_reference() {
-        return;
-    }
     let mut first = Nsqd::prepare(&[]);
     let mut second = Nsqd::prepare(&[]);
     second.set_seeds(vec![first.gossip()]);
@@ -132,11 +112,9 @@ fn nodes_on_nsqds_flags_alone_share_a_machine() {
     for node in &nodes {
         node.post_ok("/pub?topic=t", b"taken");
     }
-    if !is_reference() {
-        let log = nodes[1].log();
-        let lines: Vec<_> = log.lines().filter(|line| line.contains("in use: ")).collect();
-        assert!(lines.len() == 1 && lines[0].contains("; gossip is on port "), "{log}");
-    }
+    let log = nodes[1].log();
+    let lines: Vec<_> = log.lines().filter(|line| line.contains("in use: ")).collect();
+    assert!(lines.len() == 1 && lines[0].contains("; gossip is on port "), "{log}");
 }
 
 /// Bytes that look random, the same in every run.
@@ -154,9 +132,6 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
 
 #[test]
 fn garbage_from_strangers_does_no_harm() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     cluster.nodes[1].create_channel("t", "c");
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
@@ -191,9 +166,6 @@ fn garbage_from_strangers_does_no_harm() {
 
 #[test]
 fn a_node_of_another_cluster_name_is_not_let_in() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     cluster.nodes[0].create_channel("t", "c");
     let mut stranger = Nsqd::prepare(&["-cluster-name=another"]);
@@ -214,9 +186,6 @@ fn a_node_of_another_cluster_name_is_not_let_in() {
 
 #[test]
 fn the_first_message_of_a_topic_reaches_every_channel_the_cluster_knows() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(3);
     cluster.nodes[0].create_channel("t", "a");
     cluster.nodes[1].create_channel("t", "b");
@@ -243,9 +212,6 @@ fn the_first_message_of_a_topic_reaches_every_channel_the_cluster_knows() {
 
 #[test]
 fn a_message_published_the_moment_a_node_is_up_reaches_the_channels_of_the_cluster() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(2);
     cluster.nodes[0].create_channel("t", "a");
     cluster.wait_for_lookup("t", &[1], &[0]);
@@ -261,9 +227,6 @@ fn a_message_published_the_moment_a_node_is_up_reaches_the_channels_of_the_clust
 
 #[test]
 fn names_made_through_the_lookup_api_are_known_everywhere_without_a_producer() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let address = cluster.nodes[0].lookup_http();
     let path = "/channel/create?topic=named&channel=c";
@@ -282,9 +245,6 @@ fn names_made_through_the_lookup_api_are_known_everywhere_without_a_producer() {
 
 #[test]
 fn a_channel_deleted_at_every_lookup_address_is_there_for_each_of_them_once() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(3);
     cluster.nodes[1].create_channel("t", "c");
     cluster.nodes[2].create_channel("t", "c");
@@ -310,9 +270,6 @@ fn a_channel_deleted_at_every_lookup_address_is_there_for_each_of_them_once() {
 
 #[test]
 fn a_starting_node_is_found_when_it_serves_and_not_before() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(2);
     cluster.nodes[1].create_channel("t", "c");
     assert!(cluster.nodes[1].terminate().success());
@@ -337,9 +294,6 @@ fn a_starting_node_is_found_when_it_serves_and_not_before() {
 
 #[test]
 fn a_seed_leads_a_node_to_another_cluster_only_if_it_has_no_topics() {
-    if is_reference() {
-        return;
-    }
     let ids = ["00000000000000aa", "00000000000000bb"];
     let mut there = Nsqd::prepare(&[]);
     let mut comes = Nsqd::prepare(&[]);

@@ -6,8 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Nsqd, RawClient, eventually, for_a_while, get, is_reference, mpub_body, post,
-    put_pipe, request,
+    Cluster, Nsqd, RawClient, eventually, for_a_while, get, mpub_body, post, put_pipe, request,
 };
 
 /// The answer of `DELETE /drain`.
@@ -46,9 +45,6 @@ fn assert_refuses_publishes(node: &Nsqd) {
 
 #[test]
 fn a_draining_node_refuses_publishes_and_is_found_by_consumers_but_not_by_publishers() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let stays = &cluster.nodes[0];
     let drains = &cluster.nodes[1];
@@ -80,9 +76,6 @@ fn a_draining_node_refuses_publishes_and_is_found_by_consumers_but_not_by_publis
 
 #[test]
 fn a_drained_node_exits_when_its_last_message_is_finished_and_starts_as_usual() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     node.client().publish("t", b"last");
@@ -103,9 +96,6 @@ fn a_drained_node_exits_when_its_last_message_is_finished_and_starts_as_usual() 
 
 #[test]
 fn a_stop_waits_for_consumers_if_it_was_told_to_and_the_next_start_is_ordinary() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&["-drain-on-stop=1h"]);
     node.create_channel("t", "c");
     node.create_channel("t", "nobody");
@@ -132,9 +122,6 @@ fn a_stop_waits_for_consumers_if_it_was_told_to_and_the_next_start_is_ordinary()
 
 #[test]
 fn a_drain_survives_a_crash_until_it_is_undone() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     node.client().publish("t", b"kept");
@@ -151,9 +138,6 @@ fn a_drain_survives_a_crash_until_it_is_undone() {
 
 #[test]
 fn messages_that_wait_for_a_channel_or_for_their_time_keep_a_node_from_exiting() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("deferred", "c");
     let mut client = node.client();
@@ -175,9 +159,6 @@ fn messages_that_wait_for_a_channel_or_for_their_time_keep_a_node_from_exiting()
 
 #[test]
 fn a_request_whose_body_comes_when_the_node_drains_already_is_refused() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let mut slow = RawClient::connect(&node.http());
     slow.send(b"POST /mpub?topic=t HTTP/1.1\r\nHost: x\r\nContent-Length: 11\r\n\r\nhello");
@@ -193,9 +174,6 @@ fn a_request_whose_body_comes_when_the_node_drains_already_is_refused() {
 
 #[test]
 fn a_publish_that_waits_for_the_cluster_when_the_node_drains_is_refused() {
-    if is_reference() {
-        return;
-    }
     let mut seed = Nsqd::prepare(&[]);
     let mut node = Nsqd::prepare(&["-init-grace=1h"]);
     node.set_seeds(vec![seed.gossip()]);
@@ -215,9 +193,6 @@ fn a_publish_that_waits_for_the_cluster_when_the_node_drains_is_refused() {
 
 #[test]
 fn whether_a_node_exits_when_it_is_empty_stays_as_it_is_until_it_is_said_anew() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     node.client().publish("t", b"x");
@@ -242,9 +217,6 @@ fn whether_a_node_exits_when_it_is_empty_stays_as_it_is_until_it_is_said_anew() 
 
 #[test]
 fn whether_a_node_drains_is_in_its_info_and_in_its_stats() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     for (path, draining) in [("/undrain", false), ("/drain", true), ("/undrain", false)] {
         node.post_ok(path, b"");
@@ -257,9 +229,6 @@ fn whether_a_node_drains_is_in_its_info_and_in_its_stats() {
 
 #[test]
 fn publishers_never_find_a_restarting_node_that_drains() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(2);
     cluster.nodes[1].create_channel("t", "c");
     cluster.nodes[1].post_ok("/drain", b"");

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Cluster, Nsqd, eventually, is_reference, set_policy};
+use crate::support::{Cluster, Nsqd, eventually, set_policy};
 
 fn wait_until_empty(node: &Nsqd) {
     eventually("the node is empty", || node.get("/drain").json()["unfinished"] == 0);
@@ -22,9 +22,6 @@ fn wait_for_depth(node: &Nsqd, channel: &str, depth: u64) {
 
 #[test]
 fn a_node_without_consumers_leaves_and_each_channel_keeps_what_it_had_not_finished() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(2);
     let [leaves, stays] = &mut cluster.nodes[..] else { panic!("two nodes") };
     leaves.create_channel("t", "a");
@@ -60,9 +57,6 @@ fn a_node_without_consumers_leaves_and_each_channel_keeps_what_it_had_not_finish
 
 #[test]
 fn an_ordered_topic_moves_after_its_consumer_has_answered_and_keeps_its_order() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let [leaves, stays] = &cluster.nodes[..] else { panic!("two nodes") };
     set_policy(leaves, "channel = 'c'\nin_order = true");
@@ -82,9 +76,6 @@ fn an_ordered_topic_moves_after_its_consumer_has_answered_and_keeps_its_order() 
 
 #[test]
 fn a_consumer_that_never_answers_does_not_keep_a_node_from_leaving() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::with(2, &["-msg-timeout=3s"]);
     let [leaves, stays] = &cluster.nodes[..] else { panic!("two nodes") };
     leaves.create_channel("t", "c");
@@ -98,9 +89,6 @@ fn a_consumer_that_never_answers_does_not_keep_a_node_from_leaving() {
 
 #[test]
 fn a_stop_with_a_drain_hands_over_and_the_next_start_delivers_nothing_again() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-drain-on-stop=1h"]);
     let [leaves, stays] = &mut cluster.nodes[..] else { panic!("two nodes") };
     leaves.create_channel("t", "c");
@@ -120,9 +108,6 @@ fn a_stop_with_a_drain_hands_over_and_the_next_start_delivers_nothing_again() {
 
 #[test]
 fn a_paused_channel_is_paused_at_the_node_that_gets_its_messages() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let [leaves, stays] = &cluster.nodes[..] else { panic!("two nodes") };
     leaves.create_channel("t", "c");
@@ -135,9 +120,6 @@ fn a_paused_channel_is_paused_at_the_node_that_gets_its_messages() {
 
 #[test]
 fn a_node_takes_no_backlog_beyond_the_limit_of_its_disk() {
-    if is_reference() {
-        return;
-    }
     let leaves = Nsqd::start(&[]);
     let seed = format!("-gossip-seed-address={}", leaves.gossip());
     let cluster = Cluster { nodes: vec![leaves, Nsqd::start(&["-max-disk-bytes=1000000", &seed])] };
@@ -159,9 +141,6 @@ fn a_node_takes_no_backlog_beyond_the_limit_of_its_disk() {
 
 #[test]
 fn dead_letters_move_with_their_origin() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let [leaves, stays] = &cluster.nodes[..] else { panic!("two nodes") };
     set_policy(leaves, "channel = 'c'\nmax_attempts = 1");

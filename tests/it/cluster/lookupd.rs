@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Cluster, Deadline, FakeLookupd, LIMIT, Manner, Nsqd, eventually, for_a_while, is_reference,
-    request,
+    Cluster, Deadline, FakeLookupd, LIMIT, Manner, Nsqd, eventually, for_a_while, request,
 };
 
 /// Changes the nsqlookupds that a running node registers with.
@@ -29,9 +28,6 @@ fn publish_to(node: &Nsqd, topics: impl Iterator<Item = String>) {
 
 #[test]
 fn a_node_that_lost_its_connection_introduces_itself_and_registers_everything_again() {
-    if is_reference() {
-        return; // nsqd registers again only with its second PING
-    }
     let lookupd = FakeLookupd::start();
     let node = Nsqd::start(&[&lookupd.flag()]);
     node.create_channel("t", "a");
@@ -59,9 +55,6 @@ fn a_node_that_lost_its_connection_introduces_itself_and_registers_everything_ag
 
 #[test]
 fn an_nsqlookupd_that_hangs_keeps_no_update_from_another_and_no_publisher_waiting() {
-    if is_reference() {
-        return; // nsqd contacts its nsqlookupds one after the other
-    }
     let hangs = FakeLookupd::start();
     let works = FakeLookupd::start();
     hangs.set_manner(Manner::Silent);
@@ -118,9 +111,6 @@ fn eventually_asked(node: &Nsqd, lookupd: &FakeLookupd) {
 
 #[test]
 fn an_nsqlookupd_that_is_out_of_reach_is_not_asked_for_channels() {
-    if is_reference() {
-        return; // nsqd still asks it
-    }
     let lookupd = FakeLookupd::start();
     let node = Nsqd::start(&[&lookupd.flag()]);
     eventually_asked(&node, &lookupd);
@@ -140,9 +130,6 @@ fn an_nsqlookupd_that_is_out_of_reach_is_not_asked_for_channels() {
 
 #[test]
 fn a_new_topic_has_the_channels_every_nsqlookupd_knows_before_its_first_message() {
-    if is_reference() {
-        return; // nsqd accepts any name
-    }
     let lookupds = [FakeLookupd::start(), FakeLookupd::start(), FakeLookupd::start()];
     let flags: Vec<String> = lookupds.iter().map(FakeLookupd::flag).collect();
     let node = Nsqd::start(&flags.iter().map(String::as_str).collect::<Vec<_>>());
@@ -178,9 +165,6 @@ fn a_new_topic_has_the_channels_every_nsqlookupd_knows_before_its_first_message(
 
 #[test]
 fn a_first_message_waits_for_an_nsqlookupd_that_starts_late() {
-    if is_reference() {
-        return; // nsqd does not wait
-    }
     let lookupd = FakeLookupd::start();
     lookupd.set_manner(Manner::Closes);
     lookupd.set_channels(&["archive"]);
@@ -195,9 +179,6 @@ fn a_first_message_waits_for_an_nsqlookupd_that_starts_late() {
 
 #[test]
 fn answers_that_make_no_sense_cost_the_connection_and_nothing_else() {
-    if is_reference() {
-        return; // the negative length crashes nsqd
-    }
     let sized = |text: &str| [&(text.len() as u32).to_be_bytes()[..], text.as_bytes()].concat();
     let strange: [(Vec<u8>, &str); 6] = [
         (sized("E_INVALID"), "it answered IDENTIFY with"),
@@ -242,9 +223,6 @@ fn answers_that_make_no_sense_cost_the_connection_and_nothing_else() {
 
 #[test]
 fn many_topics_are_registered_one_by_one_and_all_again_after_a_reconnect() {
-    if is_reference() {
-        return; // nsqd registers again only with its second PING
-    }
     let lookupd = FakeLookupd::start();
     let node = Nsqd::start(&[&lookupd.flag()]);
     lookupd.wait_for_identities(1);
@@ -334,9 +312,6 @@ fn a_sign_of_life_comes_every_fifteen_seconds() {
 
 #[test]
 fn a_draining_node_stays_registered_so_that_consumers_come_and_empty_it() {
-    if is_reference() {
-        return;
-    }
     let lookupd = FakeLookupd::start();
     let node = Nsqd::start(&[&lookupd.flag()]);
     node.create_channel("t", "c");
@@ -349,9 +324,6 @@ fn a_draining_node_stays_registered_so_that_consumers_come_and_empty_it() {
 
 #[test]
 fn a_node_that_registers_with_its_own_cluster_is_there_once_drains_and_dies_as_without() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(3);
     let [first, second, third] = &cluster.nodes[..] else { unreachable!() };
     set_lookupds(second, &[&first.lookup_tcp(), &second.lookup_tcp(), &third.lookup_tcp()]);

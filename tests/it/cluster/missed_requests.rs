@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, set_policy, tool};
+use crate::support::{Cluster, Nsqd, assert_says, eventually, set_policy, tool};
 
 /// Two nodes that both have `t/c` and `t/d`.
 fn two_nodes(flags: &[&str]) -> Cluster {
@@ -47,9 +47,6 @@ fn is_repeat(node: &Nsqd, body: &[u8]) -> bool {
 
 #[test]
 fn a_node_that_returns_creates_empties_and_deletes_what_it_has_missed() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = two_nodes(&[]);
     cluster.nodes[1].post_ok("/mpub?topic=t", b"1\n2");
     cluster.nodes[1].post_ok("/pub?topic=gone", b"1");
@@ -73,9 +70,6 @@ fn a_node_that_returns_creates_empties_and_deletes_what_it_has_missed() {
 
 #[test]
 fn a_new_topic_does_not_get_a_deleted_channel_that_a_frozen_node_still_announces() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
     second.create_channel("t", "c");
@@ -91,9 +85,6 @@ fn a_new_topic_does_not_get_a_deleted_channel_that_a_frozen_node_still_announces
 
 #[test]
 fn what_a_node_has_accepted_since_a_request_stays() {
-    if is_reference() {
-        return;
-    }
     for (command, left) in [("empty -yes t/c", "c=1 d=3"), ("delete -yes t", "c=1 d=1")] {
         let mut cluster = two_nodes(&[]);
         cluster.nodes[1].post_ok("/mpub?topic=t", b"1\n2");
@@ -110,9 +101,6 @@ fn what_a_node_has_accepted_since_a_request_stays() {
 
 #[test]
 fn no_failover_brings_back_what_was_emptied_while_its_node_was_down() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = two_nodes(&["-replicas=2", "-min-replicas=2", "-takeover-after=1h"]);
     eventually("a replica", || cluster.nodes[1].post("/pub?topic=t", b"1").status == 200);
     let id = cluster.nodes[1].get("/replicas").json()["node"].as_str().unwrap().to_owned();
@@ -125,9 +113,6 @@ fn no_failover_brings_back_what_was_emptied_while_its_node_was_down() {
 
 #[test]
 fn a_node_that_was_down_brings_no_ids_back_after_the_topic_was_emptied() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = two_nodes(&["-replicas=2", "-takeover-after=1s"]);
     set_policy(&cluster.nodes[0], "once = '1h'");
 
@@ -144,9 +129,6 @@ fn a_node_that_was_down_brings_no_ids_back_after_the_topic_was_emptied() {
 
 #[test]
 fn a_node_that_learns_late_of_an_emptying_keeps_its_newer_ids() {
-    if is_reference() {
-        return;
-    }
     for command in ["empty -yes t", "delete -yes t"] {
         let mut cluster = two_nodes(&[]);
         set_policy(&cluster.nodes[0], "once = '1h'\nscope = 'node'");
@@ -166,9 +148,6 @@ fn a_node_that_learns_late_of_an_emptying_keeps_its_newer_ids() {
 
 #[test]
 fn a_backup_is_not_deleted_again_when_it_is_restored() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = two_nodes(&[]);
     let saved = tempfile::tempdir().unwrap();
     cluster.nodes[1].post_ok("/pub?topic=t", b"1");
@@ -187,9 +166,6 @@ fn a_backup_is_not_deleted_again_when_it_is_restored() {
 
 #[test]
 fn a_node_confirms_only_the_requests_of_a_node_that_it_reaches() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = two_nodes(&[]);
     let id = cluster.nodes[1].get("/replicas").json()["node"].as_str().unwrap().to_owned();
     let sync = format!("/cluster/sync?node={id}");
@@ -202,9 +178,6 @@ fn a_node_confirms_only_the_requests_of_a_node_that_it_reaches() {
 
 #[test]
 fn a_request_with_a_misspelt_parameter_deletes_nothing() {
-    if is_reference() {
-        return;
-    }
     let cluster = two_nodes(&[]);
     let node = &cluster.nodes[0];
     let answer = node.post("/cluster/delete?topic=t&chanel=c", b"");
@@ -214,9 +187,6 @@ fn a_request_with_a_misspelt_parameter_deletes_nothing() {
 
 #[test]
 fn no_failover_brings_back_the_emptied_backlog_of_a_paused_topic() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = two_nodes(&["-replicas=2", "-min-replicas=2", "-takeover-after=1h"]);
     cluster.nodes[1].post_ok("/cluster/pause?topic=t", b"");
     eventually("a replica", || cluster.nodes[1].post("/pub?topic=t", b"1").status == 200);

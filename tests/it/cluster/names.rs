@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{
-    Cluster, Nsqd, assert_says, eventually, for_a_while, is_reference, set_policy,
-};
+use crate::support::{Cluster, Nsqd, assert_says, eventually, for_a_while, set_policy};
 
 /// The channels of `orders` in a node's `/lookup`; null if it does not know the topic.
 fn channels(node: &Nsqd) -> Value {
@@ -32,9 +30,6 @@ fn without_the_node_of_orders(count: usize) -> (Cluster, Nsqd) {
 
 #[test]
 fn all_channels_get_messages_after_the_only_node_of_their_topic_is_stopped() {
-    if is_reference() {
-        return;
-    }
     let (mut cluster, _stopped) = without_the_node_of_orders(2);
     let node = &mut cluster.nodes[0];
     node.terminate();
@@ -47,9 +42,6 @@ fn all_channels_get_messages_after_the_only_node_of_their_topic_is_stopped() {
 
 #[test]
 fn a_name_without_a_node_can_be_deleted_and_does_not_come_back() {
-    if is_reference() {
-        return;
-    }
     let (mut cluster, _stopped) = without_the_node_of_orders(3);
     cluster.nodes[1].terminate();
     assert_says(&cluster.nodes[0], "delete orders audit", 0, "only its name was left");
@@ -68,9 +60,6 @@ fn a_name_without_a_node_can_be_deleted_and_does_not_come_back() {
 
 #[test]
 fn the_command_delete_also_deletes_a_name_from_the_lookup_api() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let path = "/channel/create?topic=orders&channel=audit";
     crate::support::post(&node.lookup_http(), path, b"").expect("an answer");
@@ -83,9 +72,6 @@ fn the_command_delete_also_deletes_a_name_from_the_lookup_api() {
 
 #[test]
 fn dead_letters_of_a_node_that_is_stopped_can_be_returned_at_another() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-replicas=2"]);
     set_policy(&cluster.nodes[1], "channel = '*'\nmax_attempts = 1");
     let first = &cluster.nodes[1];

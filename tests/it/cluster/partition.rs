@@ -18,8 +18,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::{
-    Deadline, Frame, RawClient, command_of, eventually, eventually_ok, get, is_reference, policy,
-    post, request, run_to_exit,
+    Deadline, Frame, RawClient, command_of, eventually, eventually_ok, get, policy, post, request,
+    run_to_exit,
 };
 
 /// Set in the process that has a namespace of its own.
@@ -236,9 +236,6 @@ fn delivered_chapters(nodes: &[Node]) -> Vec<String> {
 
 /// Runs the test function `caller` again in a namespace of its own, where it runs `test`.
 pub(crate) fn in_own_network(caller: impl Fn(), test: fn()) {
-    if is_reference() {
-        return;
-    }
     if std::env::var_os(INSIDE).is_some() {
         ip("link set lo up");
         for bridge in ["whole", "part"] {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, request};
+use crate::support::{Cluster, Nsqd, assert_says, eventually, request};
 
 /// A cluster in which the first `hosts` nodes have `t/c`.
 fn cluster(count: usize, hosts: usize, flags: &[&str]) -> Cluster {
@@ -47,9 +47,6 @@ fn admin(node: &Nsqd, method: &str, body: &str) -> String {
 
 #[test]
 fn a_node_that_gets_the_topic_or_joins_during_a_pause_begins_paused() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, 1, &[]);
     assert_says(&cluster.nodes[0], "pause t/c", 0, "paused");
     assert_says(&cluster.nodes[0], "pause t", 0, "paused");
@@ -65,9 +62,6 @@ fn a_node_that_gets_the_topic_or_joins_during_a_pause_begins_paused() {
 
 #[test]
 fn a_node_that_comes_back_follows_the_pause_and_the_resume_that_it_has_missed() {
-    if is_reference() {
-        return;
-    }
     // Node 0 has no seeds, so the other one must find it.
     for away in [1, 0] {
         let mut cluster = cluster(2, 2, &[]);
@@ -88,9 +82,6 @@ fn a_node_that_comes_back_follows_the_pause_and_the_resume_that_it_has_missed() 
 
 #[test]
 fn a_pause_outlives_a_restart_of_all_nodes_and_reaches_a_queue_without_a_running_node() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(2, 1, &[]);
     assert!(cluster.nodes[0].terminate().success());
     cluster.wait_until_known(&[1]);
@@ -105,9 +96,6 @@ fn a_pause_outlives_a_restart_of_all_nodes_and_reaches_a_queue_without_a_running
 
 #[test]
 fn the_routes_of_nsqd_change_one_node() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(4, 2, &[]);
     cluster.nodes[0].post_ok("/channel/pause?topic=t&channel=c", b"");
     assert!(!is_paused(&cluster.nodes[1]) && !begins_paused(&cluster.nodes[2]));
@@ -123,9 +111,6 @@ fn the_routes_of_nsqd_change_one_node() {
 
 #[test]
 fn a_pause_ends_with_the_name_of_its_queue() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, 2, &[]);
     let [first, second] = &cluster.nodes[..] else { unreachable!() };
     assert_says(first, "pause t/c", 0, "paused");
@@ -149,9 +134,6 @@ fn a_pause_ends_with_the_name_of_its_queue() {
 
 #[test]
 fn a_failover_follows_the_pause_of_the_cluster() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(2, 1, &["-replicas=2", "-min-replicas=2"]);
     eventually("a replica", || cluster.nodes[0].post("/pub?topic=t", b"x").status == 200);
     assert_says(&cluster.nodes[0], "pause t", 0, "paused");
@@ -164,9 +146,6 @@ fn a_failover_follows_the_pause_of_the_cluster() {
 
 #[test]
 fn an_ephemeral_or_unknown_queue_has_no_pause_in_the_cluster() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let _consumer = node.consumer("t", "c#ephemeral", 0);
     assert_says(&node, "pause t/c#ephemeral", 0, "paused");
@@ -183,9 +162,6 @@ fn an_ephemeral_or_unknown_queue_has_no_pause_in_the_cluster() {
 
 #[test]
 fn commands_and_the_admin_name_a_node_that_is_down() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(3, 2, &[]);
     kill(&mut cluster, 1);
     let node = &cluster.nodes[0];
@@ -206,9 +182,6 @@ fn commands_and_the_admin_name_a_node_that_is_down() {
 
 #[test]
 fn a_node_that_joins_has_the_replication_factors_before_its_first_topic() {
-    if is_reference() {
-        return;
-    }
     let first = Nsqd::start(&[]);
     // Their text is longer than a frame.
     let topics = Vec::from_iter((0..400).map(|number| format!("{number:060}")));
@@ -223,9 +196,6 @@ fn a_node_that_joins_has_the_replication_factors_before_its_first_topic() {
 
 #[test]
 fn a_take_gets_nothing_from_a_starting_node_before_it_has_the_pauses() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(2, 2, &[]);
     cluster.nodes[1].post_ok("/pub?topic=t", b"x");
     assert!(cluster.nodes[1].terminate().success());
@@ -248,9 +218,6 @@ fn a_take_gets_nothing_from_a_starting_node_before_it_has_the_pauses() {
 
 #[test]
 fn a_pause_from_an_earlier_drain_does_not_come_back_with_the_next_one() {
-    if is_reference() {
-        return;
-    }
     for (at, ending) in [
         (0, "/channel/unpause?topic=t&channel=c"),
         (0, "/channel/delete?topic=t&channel=c"),
@@ -278,9 +245,6 @@ fn a_pause_from_an_earlier_drain_does_not_come_back_with_the_next_one() {
 
 #[test]
 fn a_slow_resume_of_an_older_command_does_not_end_a_later_pause() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, 1, &[]);
     let node = &cluster.nodes[0];
     let confirm = || node.post("/channel/unpause?topic=t&channel=c&cluster=true", b"");
@@ -295,9 +259,6 @@ fn a_slow_resume_of_an_older_command_does_not_end_a_later_pause() {
 
 #[test]
 fn a_node_that_was_away_follows_a_resume_although_others_were_paused_one_by_one_since() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(2, 2, &[]);
     let [first, away] = &mut cluster.nodes[..] else { unreachable!() };
     away.post_ok("/channel/pause?topic=t&channel=c", b"");

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::support::{
-    Cluster, Nsqd, Stock, eventually_ok, for_a_while, is_reference, stock_program,
-};
+use crate::support::{Cluster, Nsqd, Stock, eventually_ok, for_a_while, stock_program};
 
 /// How often each TCP port is in the answer's `producers`; empty for a 404.
 #[track_caller]
@@ -44,9 +42,6 @@ fn lookup_tcp(nodes: &[Nsqd]) -> Vec<String> {
 #[test]
 #[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn a_stock_nsqd_registered_at_every_node_is_listed_once() {
-    if is_reference() {
-        return;
-    }
     let program = stock_program("nsqd");
     let cluster = Cluster::of(3);
     let nsqd = Stock::nsqd(&program, &lookup_tcp(&cluster.nodes));
@@ -79,9 +74,6 @@ fn a_stock_nsqd_registered_at_every_node_is_listed_once() {
 #[test]
 #[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn a_stock_nsqd_that_hangs_is_hidden_after_the_inactive_producer_timeout_and_comes_back() {
-    if is_reference() {
-        return;
-    }
     let program = stock_program("nsqd");
     // A little more than the 15 s between two PINGs.
     let cluster = Cluster::with(2, &["-inactive-producer-timeout=17s"]);
@@ -98,9 +90,6 @@ fn a_stock_nsqd_that_hangs_is_hidden_after_the_inactive_producer_timeout_and_com
 #[test]
 #[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn a_tombstone_hides_a_stock_nsqd_everywhere_for_its_lifetime() {
-    if is_reference() {
-        return;
-    }
     let program = stock_program("nsqd");
     // The test must see the tombstone at each node before it ends.
     let cluster = Cluster::with(3, &["-tombstone-lifetime=20s"]);
@@ -129,9 +118,6 @@ fn a_tombstone_hides_a_stock_nsqd_everywhere_for_its_lifetime() {
 #[test]
 #[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn a_stock_nsqd_survives_the_death_of_the_node_it_is_registered_with() {
-    if is_reference() {
-        return;
-    }
     let program = stock_program("nsqd");
     let mut cluster = Cluster::of(3);
     let one = Stock::nsqd(&program, &lookup_tcp(&cluster.nodes[..1]));

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{Cluster, LIMIT, Nsqd, eventually, get, is_reference};
+use crate::support::{Cluster, LIMIT, Nsqd, eventually, get};
 
 /// Longer than a test waits, so a watch that ends was woken.
 const WAIT: &str = "5m";
@@ -24,9 +24,6 @@ fn index(address: &str, topic: &str) -> String {
 
 #[test]
 fn a_consumer_that_watches_learns_of_a_producer_on_another_node_at_once() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     for (round, address) in
         [cluster.nodes[1].http(), cluster.nodes[1].lookup_http()].into_iter().enumerate()
@@ -45,9 +42,6 @@ fn a_consumer_that_watches_learns_of_a_producer_on_another_node_at_once() {
 
 #[test]
 fn nodes_agree_on_the_index_of_an_answer_and_a_watch_ends_when_a_producer_leaves() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     cluster.nodes[2].create_channel("t", "c");
     cluster.wait_for_lookup("t", &[0, 1, 2], &[2]);
@@ -66,9 +60,6 @@ fn nodes_agree_on_the_index_of_an_answer_and_a_watch_ends_when_a_producer_leaves
 
 #[test]
 fn a_stopping_node_answers_its_watches() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     let address = node.lookup_http();
     let path = "/lookup?topic=t&wait=5m&index=0";
@@ -82,9 +73,6 @@ fn a_stopping_node_answers_its_watches() {
 
 #[test]
 fn the_age_of_answers_grows_only_while_a_node_is_alone() {
-    if is_reference() {
-        return;
-    }
     let alone = Nsqd::start(&[]);
     let answer = alone.get("/topics");
     assert_eq!(answer.header("x-nsq-gossip-age"), None, "it has met nobody");
@@ -112,9 +100,6 @@ fn watching(address: &str) -> TcpStream {
 
 #[test]
 fn a_watch_is_answered_at_once_when_its_client_closes_its_side() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     for address in [node.http(), node.lookup_http()] {
         wait_for_watches(&node, 0);
@@ -130,9 +115,6 @@ fn a_watch_is_answered_at_once_when_its_client_closes_its_side() {
 
 #[test]
 fn clients_that_are_gone_take_no_place_from_those_that_watch() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     // A few more watches than there are places.
     for number in 0..4_200 {

@@ -2,9 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{
-    TestCluster, command_of, eventually, eventually_ok, get, is_reference, post, run_to_exit,
-};
+use crate::support::{TestCluster, command_of, eventually, eventually_ok, get, post, run_to_exit};
 
 fn run(address: &str, words: &str) -> (Option<i32>, String) {
     let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
@@ -44,9 +42,6 @@ fn wait_for_header(cluster: &TestCluster, node: usize, count: &str) {
 
 #[test]
 fn each_command_names_the_other_side_of_a_partition() {
-    if is_reference() {
-        return;
-    }
     let (cluster, [first, _, last]) = cluster(&[]);
     wait_for_header(&cluster, 0, "0");
     cluster.run("partition n1,n2 n3");
@@ -74,9 +69,6 @@ fn each_command_names_the_other_side_of_a_partition() {
 
 #[test]
 fn a_stopped_node_is_named_until_it_is_forgotten() {
-    if is_reference() {
-        return;
-    }
     for flags in [&[][..], &["-safety=machine"]] {
         let (cluster, [first, _, last]) = cluster(flags);
         cluster.run("stop n3");
@@ -103,9 +95,6 @@ fn a_stopped_node_is_named_until_it_is_forgotten() {
 
 #[test]
 fn the_messages_of_a_tombstoned_node_are_counted() {
-    if is_reference() {
-        return;
-    }
     let (cluster, [first, _, last]) = cluster(&[]);
     let path = format!("/topic/tombstone?topic=t&node={last}");
     post(&cluster.address(0, "lookup_http"), &path, b"").unwrap();
@@ -116,9 +105,6 @@ fn the_messages_of_a_tombstoned_node_are_counted() {
 
 #[test]
 fn commands_for_the_cluster_refuse_a_gateway() {
-    if is_reference() {
-        return;
-    }
     let cluster = TestCluster::start(&["-nodes=1"]);
     let gateway = cluster.address(0, "gateway_http");
     says(&gateway, "pub t body", 0, &["published"]);

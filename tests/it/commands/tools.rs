@@ -6,9 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{
-    Cluster, Nsqd, Outcome, Stock, eventually_ok, get, is_reference, run_to_exit,
-};
+use crate::support::{Cluster, Nsqd, Outcome, Stock, eventually_ok, get, run_to_exit};
 
 fn run(program: &str, args: &[&str]) -> Outcome {
     let mut command = Command::new(program);
@@ -49,9 +47,6 @@ fn wait_for_nodes(address: &str, count: usize) {
 
 #[test]
 fn two_nsqlookupds_that_share_nothing_answer_for_the_nodes_that_register_at_both() {
-    if is_reference() {
-        return;
-    }
     let links = Links::make();
     let lookupds = [(); 2].map(|()| Stock::nsqlookupd(&links.program("nsqlookupd")));
     let flags = [0, 1]
@@ -82,9 +77,6 @@ fn two_nsqlookupds_that_share_nothing_answer_for_the_nodes_that_register_at_both
 
 #[test]
 fn status_shows_all_nodes_from_any_and_fails_when_one_is_down() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     cluster.nodes[0].create_channel("t", "c");
     cluster.nodes[0].post_ok("/mpub?topic=t", b"1\n2\n3");
@@ -114,9 +106,6 @@ fn status_shows_all_nodes_from_any_and_fails_when_one_is_down() {
 
 #[test]
 fn lookup_names_the_nodes_of_a_topic_or_says_in_one_line_why_not() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     node.create_channel("orders", "c");
     let asked = format!("-nsqd-http-address={}", node.http());

@@ -9,9 +9,6 @@ fn readiness(address: &str) -> u16 {
 
 #[test]
 fn the_lookup_and_the_info_name_the_address_at_the_proxy() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&PORTS);
     let ask = |path| {
         let header = ["X-Forwarded-Host: queue.example:8080, inner"];
@@ -26,9 +23,6 @@ fn the_lookup_and_the_info_name_the_address_at_the_proxy() {
 
 #[test]
 fn a_lookup_that_hangs_delays_nothing() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(1, &[]);
     let (_silent, port) = silent_port();
     let hanging = format!("-lookupd-http-address=127.0.0.1:{port}");
@@ -47,9 +41,6 @@ fn a_lookup_that_hangs_delays_nothing() {
 
 #[test]
 fn a_gateway_outlives_its_only_lookup_and_is_ready_while_it_has_a_node() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     let lookup = TcpListener::bind("127.0.0.1:0").unwrap();
     let flag = format!("-lookupd-http-address={}", lookup.local_addr().unwrap());
@@ -82,9 +73,6 @@ fn a_gateway_outlives_its_only_lookup_and_is_ready_while_it_has_a_node() {
 
 #[test]
 fn a_gateway_is_ready_on_a_full_node_and_on_a_draining_one_only_if_it_is_the_last() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, &["-max-disk-bytes=8000000"]);
     let near = &cluster.nodes[0];
     let outside = gateway(near, "HTTP");
@@ -111,9 +99,6 @@ fn a_gateway_is_ready_on_a_full_node_and_on_a_draining_one_only_if_it_is_the_las
 
 #[test]
 fn a_publish_leaves_another_node_that_is_at_the_limit_of_its_disk() {
-    if is_reference() {
-        return;
-    }
     let other = Nsqd::start(&[]);
     let seed = format!("-gossip-seed-address={}", other.gossip());
     let cluster = Cluster { nodes: vec![other, Nsqd::start(&["-max-disk-bytes=100000", &seed])] };
@@ -131,9 +116,6 @@ fn a_publish_leaves_another_node_that_is_at_the_limit_of_its_disk() {
 
 #[test]
 fn a_node_whose_name_is_not_in_dns_yet_is_reached_at_its_gossip_address() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(1, &[]);
     let near = &cluster.nodes[0];
     // A label of more than 63 bytes fails without a query to a name server.

@@ -5,9 +5,6 @@ use crate::support::get;
 
 #[test]
 fn the_role_stats_shows_the_depths_and_nothing_else() {
-    if is_reference() {
-        return;
-    }
     let file = tempfile::NamedTempFile::new().expect("a file");
     let clients = "
         [everyone]

@@ -16,9 +16,6 @@ const LONG_TIMEOUTS: [&str; 2] = ["-msg-timeout=30m", "-max-msg-timeout=1h"];
 
 #[test]
 fn a_take_leaves_the_timeout_to_the_other_node_and_reports_its_refusal() {
-    if is_reference() {
-        return;
-    }
     let [near, far] = pair(&[], &LONG_TIMEOUTS);
     far.post_ok("/pub?topic=t", b"x");
     let refused = || near.post("/message/take?topic=t&channel=c&timeout=30m&wait=1s", b"");
@@ -35,9 +32,6 @@ fn a_take_leaves_the_timeout_to_the_other_node_and_reports_its_refusal() {
 
 #[test]
 fn legs_and_relays_leave_their_defaults_to_the_other_node() {
-    if is_reference() {
-        return;
-    }
     let limits = ["-max-heartbeat-interval=10s", "-min-output-buffer-timeout=100ms"];
     let [near, far] = pair(&limits, &LONG_TIMEOUTS);
     near.post_ok("/drain", b"");
@@ -48,9 +42,6 @@ fn legs_and_relays_leave_their_defaults_to_the_other_node() {
 
 #[test]
 fn a_leg_to_a_home_leaves_the_timeouts_to_it() {
-    if is_reference() {
-        return;
-    }
     let home = Nsqd::start(&["-min-output-buffer-timeout=100ms"]);
     set_policy(&home, "once = '10m'");
     home.create_channel("t", "c");
@@ -62,9 +53,6 @@ fn a_leg_to_a_home_leaves_the_timeouts_to_it() {
 
 #[test]
 fn a_message_is_in_flight_for_the_time_of_its_node_unless_the_client_has_named_one() {
-    if is_reference() {
-        return;
-    }
     let [near, far] = pair(&["-msg-timeout=10m"], &["-msg-timeout=1s"]);
     far.post_ok("/pub?topic=t", b"x");
     let mut client = consumer(&near, 1);
@@ -86,9 +74,6 @@ fn a_message_is_in_flight_for_the_time_of_its_node_unless_the_client_has_named_o
 
 #[test]
 fn sub_fails_if_one_node_refuses_the_timeout_that_the_client_has_chosen() {
-    if is_reference() {
-        return;
-    }
     let [near, _far] = pair(&[], &LONG_TIMEOUTS);
     near.create_channel("t", "c");
     // A node that is slow to answer is not waited for.

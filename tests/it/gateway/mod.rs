@@ -20,8 +20,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     Certificates, Cluster, Frame, GATEWAY_PORTS as PORTS, LIMIT, Nsqd, Port, RawClient, command,
-    command_of, eventually, for_a_while, gateway_address as gateway, is_reference, post, request,
-    set_policy,
+    command_of, eventually, for_a_while, gateway_address as gateway, post, request, set_policy,
 };
 
 fn subscribed(mut client: RawClient, rdy: u32) -> RawClient {
@@ -107,9 +106,6 @@ fn program_with(flags: &[&str]) -> (Program, [String; 2]) {
 
 #[test]
 fn a_node_sends_one_notification_to_a_client_that_asks_and_has_no_credit() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let mut client = node.client();
     client.command("IDENTIFY", Some(br#"{"feature_negotiation":true,"rings":true}"#));
@@ -125,9 +121,6 @@ fn a_node_sends_one_notification_to_a_client_that_asks_and_has_no_credit() {
 
 #[test]
 fn one_credit_serves_all_nodes_and_outlives_one_that_hangs() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(3, &[]);
     let mut client = consumer(&cluster.nodes[0], 1);
     for node in &cluster.nodes {
@@ -144,9 +137,6 @@ fn one_credit_serves_all_nodes_and_outlives_one_that_hangs() {
 
 #[test]
 fn the_own_node_shows_the_compression_of_the_client_and_others_that_of_the_leg() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, &[]);
     let stream = TcpStream::connect(gateway(&cluster.nodes[0], "TCP")).unwrap();
     stream.set_read_timeout(Some(LIMIT)).unwrap();
@@ -166,9 +156,6 @@ fn the_own_node_shows_the_compression_of_the_client_and_others_that_of_the_leg()
 
 #[test]
 fn a_message_of_a_dead_node_keeps_its_credit_until_it_is_answered() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(2, &[]);
     let mut client = consumer(&cluster.nodes[0], 1);
     cluster.nodes[1].post_ok("/pub?topic=t", b"lost");
@@ -185,9 +172,6 @@ fn a_message_of_a_dead_node_keeps_its_credit_until_it_is_answered() {
 
 #[test]
 fn errors_and_responses_keep_the_order_of_their_commands() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(1, &[]);
     let mut client = consumer(&cluster.nodes[0], 0);
     client.send(&b"FIN 0123456789abcdef\nPUB other\n\0\0\0\x01x".repeat(3));
@@ -199,9 +183,6 @@ fn errors_and_responses_keep_the_order_of_their_commands() {
 
 #[test]
 fn a_stopping_gateway_waits_for_answers() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(2, &["-drain-on-stop=1h"]);
     let address = gateway(&cluster.nodes[0], "TCP");
     let mut client = consumer(&cluster.nodes[0], 1);
@@ -221,9 +202,6 @@ fn a_stopping_gateway_waits_for_answers() {
 
 #[test]
 fn a_client_that_does_not_read_holds_the_nodes_back() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, &[]);
     let _client = consumer(&cluster.nodes[0], 2_500);
     let body = vec![b'x'; 1 << 20];
@@ -236,9 +214,6 @@ fn a_client_that_does_not_read_holds_the_nodes_back() {
 
 #[test]
 fn publishes_under_way_when_a_drain_begins_are_all_stored_once() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, &[]);
     let mut client = RawClient::v2(&gateway(&cluster.nodes[0], "TCP"));
     let publish = |number: u32| command("PUB t", Some(number.to_string().as_bytes()));
@@ -262,9 +237,6 @@ fn publishes_under_way_when_a_drain_begins_are_all_stored_once() {
 
 #[test]
 fn ids_reach_another_node_byte_for_byte() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, &[]);
     set_policy(&cluster.nodes[1], "once = '10m'");
     cluster.nodes[0].post_ok("/drain", b"");
@@ -283,9 +255,6 @@ fn ids_reach_another_node_byte_for_byte() {
 
 #[test]
 fn a_full_queue_is_not_evaded() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, &[]);
     let policy = b"[[policy]]\ntopic = \"t\"\nmax_messages = 1\n";
     let answer = request(&cluster.nodes[0].http(), "PUT", "/config/policy", &[], policy);
@@ -299,9 +268,6 @@ fn a_full_queue_is_not_evaded() {
 
 #[test]
 fn the_lookup_names_the_gateway_and_the_port_has_nothing_else() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&PORTS);
     let outside = gateway(&node, "HTTP");
     let answer = crate::support::get(&outside, "/lookup?topic=new").expect("an answer");
@@ -315,9 +281,6 @@ fn the_lookup_names_the_gateway_and_the_port_has_nothing_else() {
 
 #[test]
 fn a_receipt_answers_one_delivery_at_any_node() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(2, &[]);
     let near = &cluster.nodes[0];
     let far = &cluster.nodes[1];
@@ -340,9 +303,6 @@ fn a_receipt_answers_one_delivery_at_any_node() {
 
 #[test]
 fn a_channel_that_a_take_has_made_is_in_the_new_topics_of_other_nodes() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     for topic in (0..5).map(|number| format!("t{number}")) {
         cluster.nodes[0].post_ok(&format!("/message/take?topic={topic}&channel=c"), b"");
@@ -353,9 +313,6 @@ fn a_channel_that_a_take_has_made_is_in_the_new_topics_of_other_nodes() {
 
 #[test]
 fn an_answer_ends_before_it_is_too_long() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&["-max-msg-size=1000", "-max-body-size=5000"]);
     for _ in 0..9 {
         node.post_ok("/pub?topic=t", &[b'x'; 1000]);
@@ -368,9 +325,6 @@ fn an_answer_ends_before_it_is_too_long() {
 
 #[test]
 fn a_client_has_its_own_rights_at_each_node() {
-    if is_reference() {
-        return;
-    }
     let files = Certificates::new();
     let permit = "[[client.permit]]\ntopic = \"^t$\"\nchannels = [\"^c?$\"]\n\
                   permissions = [\"subscribe\", \"publish\"]\n";
@@ -411,9 +365,6 @@ fn a_client_has_its_own_rights_at_each_node() {
 
 #[test]
 fn a_gateway_without_a_node_serves_both_ports_and_is_no_node_to_another() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, &[]);
     let (_first, [tcp, http]) =
         program(&format!("-lookupd-http-address={}", cluster.nodes[0].http()));
@@ -432,9 +383,6 @@ fn a_gateway_without_a_node_serves_both_ports_and_is_no_node_to_another() {
 
 #[test]
 fn publishes_with_one_key_go_to_one_node() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(3, &[]);
     let (_program, [_, http]) =
         program(&format!("-lookupd-http-address={}", cluster.nodes[0].http()));
@@ -450,14 +398,11 @@ fn publishes_with_one_key_go_to_one_node() {
 fn a_stats_request_for_a_channel_always_has_a_list() {
     let node = Nsqd::start(&[]);
     let topics = node.get("/stats?format=json&topic=none&channel=c").json()["topics"].clone();
-    assert_eq!(topics, if is_reference() { json!(null) } else { json!([]) });
+    assert_eq!(topics, json!([]));
 }
 
 #[test]
 fn peek_says_that_a_gateway_shows_no_messages() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let (_program, [_, http]) = program(&format!("-lookupd-http-address={}", node.http()));
     let mut peek = command_of(env!("CARGO_BIN_EXE_grapevine"));

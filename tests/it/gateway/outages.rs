@@ -70,9 +70,6 @@ impl Drop for Foreign {
 
 #[test]
 fn a_stopping_gateway_names_no_closed_port() {
-    if is_reference() {
-        return;
-    }
     for path in ["/lookup?topic=t", "/nodes"] {
         // The gateway waits for the worker, however slow this test is.
         let cluster = cluster(2, &["-drain-on-stop=1h"]);
@@ -97,9 +94,6 @@ fn a_stopping_gateway_names_no_closed_port() {
 
 #[test]
 fn a_gateway_is_not_ready_while_the_other_nodes_may_go_on_without_it() {
-    if is_reference() {
-        return;
-    }
     let mut gateways = Gateways::start();
     let address = gateways.http[0].clone();
     let probes = |node: &Nsqd| {

@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use crate::support::{
     Cluster, Frame, LIMIT, Nsqd, Port, RawClient, Trouble, assert_says, command, command_of,
-    eventually, is_reference, mpub_body, post, set_policy,
+    eventually, mpub_body, post, set_policy,
 };
 
 /// `grapevine gateway` in front of some nodes, until it is dropped.
@@ -100,9 +100,6 @@ fn refuse_the_second(error: &str) -> (Gateway, RawClient, [TcpListener; 2]) {
 
 #[test]
 fn publishes_are_sent_together_and_only_the_refused_rest_goes_to_the_next_node() {
-    if is_reference() {
-        return;
-    }
     let (_gateway, mut client, listeners) = refuse_the_second("E_MPUB_FAILED MPUB failed exiting");
     let mut second = Played::accept(&listeners);
     assert_eq!([second.body(), second.body()], [mpub_body(&["b"]), b"c".to_vec()]);
@@ -115,9 +112,6 @@ fn publishes_are_sent_together_and_only_the_refused_rest_goes_to_the_next_node()
 
 #[test]
 fn a_publish_that_is_refused_or_may_be_stored_goes_to_no_other_node() {
-    if is_reference() {
-        return;
-    }
     for reason in ["channel c is full", "Input/output error (os error 5)"] {
         let error = format!("E_MPUB_FAILED MPUB failed {reason}");
         let (_gateway, mut client, listeners) = refuse_the_second(&error);
@@ -129,9 +123,6 @@ fn a_publish_that_is_refused_or_may_be_stored_goes_to_no_other_node() {
 
 #[test]
 fn relayed_publishes_are_answered_before_the_commands_after_them() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     let gateway = Gateway::before(&[node.tcp()]);
@@ -148,9 +139,6 @@ fn relayed_publishes_are_answered_before_the_commands_after_them() {
 
 #[test]
 fn a_failed_sync_is_no_reason_to_publish_at_another_node() {
-    if is_reference() {
-        return;
-    }
     let other = Nsqd::start(&[]);
     let trouble = Trouble::new("SYNCS_FAIL");
     let port = Port::reserve();
@@ -177,9 +165,6 @@ fn a_failed_sync_is_no_reason_to_publish_at_another_node() {
 
 #[test]
 fn pub_takes_a_full_queue_for_the_answer() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let node = &cluster.nodes[0];
     set_policy(node, "max_messages = 1");
@@ -190,9 +175,6 @@ fn pub_takes_a_full_queue_for_the_answer() {
 
 #[test]
 fn pub_leaves_a_node_at_the_limit_of_its_disk() {
-    if is_reference() {
-        return;
-    }
     let other = Nsqd::start(&[]);
     let seed = format!("-gossip-seed-address={}", other.gossip());
     let cluster = Cluster { nodes: vec![other, Nsqd::start(&["-max-disk-bytes=100000", &seed])] };

@@ -135,9 +135,6 @@ fn address_of(recorder: &Recorder) -> String {
 
 #[test]
 fn the_plain_ports_of_a_node_that_requires_tls_see_no_secret_and_no_message() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let flags = [&tls_flags(&files)[..], &auth_flags(&files)];
     let (node, plain) = recorded_node(&flags, &["-tls-required=true"], None);
@@ -173,9 +170,6 @@ fn take_through_strict_node(files: &Certificates, flags: &[&[String]], far: &Nsq
 
 #[test]
 fn a_node_that_requires_tls_uses_it_with_one_that_only_offers_it() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let flags = [&tls_flags(&files)[..], &auth_flags(&files)];
     let (far, plain) = recorded_node(&flags, &[], None);
@@ -186,9 +180,6 @@ fn a_node_that_requires_tls_uses_it_with_one_that_only_offers_it() {
 
 #[test]
 fn without_secrets_a_node_that_requires_tls_takes_from_one_that_has_none_yet() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let (far, plain) = recorded_node(&[], &[], None);
     assert_eq!(ask(&gateway(&far, "HTTP"), "POST", "/pub?topic=t", BODY).text(), "OK");
@@ -197,9 +188,6 @@ fn without_secrets_a_node_that_requires_tls_takes_from_one_that_has_none_yet() {
 
 #[test]
 fn a_take_names_the_alert_of_a_node_that_needs_a_client_certificate() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let policy = ["-tls-client-auth-policy=require-verify"];
     let (far, _plain) = recorded_node(&[&tls_flags(&files)], &policy, None);
@@ -246,9 +234,6 @@ impl Registered {
 
 #[test]
 fn a_server_that_has_merely_registered_gets_no_secret_on_any_path() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let auth = auth_flags(&files);
     let node = Nsqd::start(&[&auth[0], &auth[1], PORTS[0], PORTS[1]]);
@@ -298,9 +283,6 @@ fn a_server_that_has_merely_registered_gets_no_secret_on_any_path() {
 
 #[test]
 fn sub_gives_no_secret_to_a_server_that_has_merely_registered_and_goes_on_without_it() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let auth = auth_flags(&files);
     let node = Nsqd::start(&[&auth[0], &auth[1], "-max-heartbeat-interval=10s"]);
@@ -318,9 +300,6 @@ fn sub_gives_no_secret_to_a_server_that_has_merely_registered_and_goes_on_withou
 
 #[test]
 fn with_a_ca_no_secret_goes_to_a_lookup_without_tls() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let lookup = Recorder::answering(
         b"HTTP/1.1 401 X\r\nConnection: close\r\nContent-Length: 0\r\n\r\n".into(),
@@ -345,9 +324,6 @@ fn with_a_ca_no_secret_goes_to_a_lookup_without_tls() {
 
 #[test]
 fn a_gateway_that_requires_tls_refuses_a_node_without_it() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let node = Nsqd::start(&[&files.flag("auth-file", "auth")]);
     let plain = Recorder::before(node.tcp());
@@ -375,9 +351,6 @@ fn a_gateway_that_requires_tls_refuses_a_node_without_it() {
 
 #[test]
 fn a_node_without_roles_passes_the_secret_of_a_take_on_or_reports_the_refusal() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let auth = auth_flags(&files);
     let far = Nsqd::start(&[&auth[0], &auth[1]]);
@@ -389,9 +362,6 @@ fn a_node_without_roles_passes_the_secret_of_a_take_on_or_reports_the_refusal() 
 
 #[test]
 fn a_gateway_that_requires_tls_answers_only_lookups_and_probes_without_it() {
-    if is_reference() {
-        return;
-    }
     let files = files();
     let flags = [&tls_flags(&files)[..], &auth_flags(&files)];
     let (node, _) = recorded_node(&flags, &["-tls-required=true"], None);

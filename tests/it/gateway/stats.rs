@@ -15,9 +15,6 @@ fn depth(stats: &Response) -> Value {
 
 #[test]
 fn the_sums_have_all_nodes_also_one_that_drains_and_no_clients() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(3, &[]);
     for node in &cluster.nodes {
         node.post_ok("/mpub?topic=t", b"a\nb");
@@ -51,9 +48,6 @@ fn the_sums_have_all_nodes_also_one_that_drains_and_no_clients() {
 #[test]
 #[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
 fn nsqs_own_nsq_stat_reads_the_sums() {
-    if is_reference() {
-        return;
-    }
     let nsq_stat = stock_program("nsq_stat");
     let cluster = cluster(2, &[]);
     for node in &cluster.nodes {
@@ -70,9 +64,6 @@ fn nsqs_own_nsq_stat_reads_the_sums() {
 
 #[test]
 fn sums_without_a_node_that_hangs_are_an_error_that_names_it() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(1, &[]);
     let (_silent, port) = silent_port();
     add_node_at(&mut cluster, port, port);
@@ -91,9 +82,6 @@ fn sums_without_a_node_that_hangs_are_an_error_that_names_it() {
 
 #[test]
 fn sums_name_a_node_that_is_down() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(2, &[]);
     let (_program, outside) = standalone(&cluster.nodes[0]);
     cluster.nodes[1].kill();
@@ -108,9 +96,6 @@ fn sums_name_a_node_that_is_down() {
 
 #[test]
 fn the_sums_need_the_role_read_and_the_probes_need_nothing() {
-    if is_reference() {
-        return;
-    }
     let files = Certificates::new();
     let client = |name, role| format!("[[client]]\nsecret = \"{name}\"\nhttp = [\"{role}\"]\n");
     let clients = client("reader", "read") + &client("writer", "publish");
@@ -137,9 +122,6 @@ fn the_sums_need_the_role_read_and_the_probes_need_nothing() {
 
 #[test]
 fn a_gateway_without_a_lookup_has_no_sums() {
-    if is_reference() {
-        return;
-    }
     let port = Port::reserve();
     let nowhere = port.address();
     for (flag, error) in [("nsqd-tcp", "NEEDS_LOOKUP"), ("lookupd-http", "LOOKUP_UNREACHABLE")] {

@@ -17,9 +17,6 @@ fn taken_in_time(address: &str, query: &str) -> Vec<Value> {
 
 #[test]
 fn nodes_with_a_backlog_take_turns_in_any_zone() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(2, &["-topology-zone=near"]);
     let mut far = Nsqd::prepare(&["-topology-zone=far"]);
     far.set_seeds(vec![cluster.nodes[0].gossip()]);
@@ -36,9 +33,6 @@ fn nodes_with_a_backlog_take_turns_in_any_zone() {
 
 #[test]
 fn a_take_ends_in_time_while_nodes_hang_and_they_are_named() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(1, &[]);
     let silent = [silent_port(), silent_port()];
     for (_, port) in &silent {
@@ -70,9 +64,6 @@ fn assert_named(node: &Nsqd, port: u16) {
 
 #[test]
 fn a_node_whose_ports_are_closed_is_named_for_takes_and_for_legs() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(1, &[]);
     let closed = [Port::reserve(), Port::reserve()];
     let [tcp_port, http_port] = closed.each_ref().map(Port::number);
@@ -89,9 +80,6 @@ fn a_node_whose_ports_are_closed_is_named_for_takes_and_for_legs() {
 
 #[test]
 fn a_message_that_a_node_hands_out_too_late_comes_again_before_its_timeout() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, &["-gossip-profile=wan"]);
     let near = &cluster.nodes[0];
     let far = &cluster.nodes[1];
@@ -105,9 +93,6 @@ fn a_message_that_a_node_hands_out_too_late_comes_again_before_its_timeout() {
 
 #[test]
 fn a_message_that_no_consumer_has_seen_keeps_its_attempt_and_its_place() {
-    if is_reference() {
-        return;
-    }
     for rule in ["in_order = false", "in_order = true"] {
         let mut node = Nsqd::start(&[]);
         set_policy(&node, &format!("channel = 'c'\nmax_attempts = 1\n{rule}"));
@@ -132,9 +117,6 @@ fn a_message_that_no_consumer_has_seen_keeps_its_attempt_and_its_place() {
 
 #[test]
 fn a_node_takes_nothing_for_a_gateway_that_has_given_up() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(1, &[]);
     let node = &cluster.nodes[0];
     node.post_ok("/pub?topic=t", b"x");
@@ -152,9 +134,6 @@ fn a_node_takes_nothing_for_a_gateway_that_has_given_up() {
 
 #[test]
 fn a_take_serves_other_nodes_while_the_own_disk_hangs() {
-    if is_reference() {
-        return;
-    }
     let disk = crate::support::Trouble::new("HANGS=\".seg\"");
     let near = disk.node();
     let mut far = Nsqd::prepare(&[]);
@@ -178,9 +157,6 @@ fn a_take_serves_other_nodes_while_the_own_disk_hangs() {
 
 #[test]
 fn a_batch_is_filled_by_the_real_sizes_of_the_messages_of_all_nodes() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(2, &["-max-msg-size=30000", "-max-body-size=30000"]);
     let near = &cluster.nodes[0];
     for node in &cluster.nodes {

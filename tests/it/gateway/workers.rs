@@ -5,9 +5,6 @@ use crate::support::get;
 
 #[test]
 fn workers_that_do_one_job_get_the_jobs_of_all_nodes() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(3, &[]);
     for (index, node) in cluster.nodes.iter().enumerate() {
         node.post_ok("/mpub?topic=t", format!("{index}\n").repeat(100).as_bytes());
@@ -23,9 +20,6 @@ fn workers_that_do_one_job_get_the_jobs_of_all_nodes() {
 
 #[test]
 fn a_consumer_counts_once_also_after_its_first_node_is_gone() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(3, &[]);
     let lookups = cluster.nodes.iter().map(|node| format!("-lookupd-http-address={}", node.http()));
     let lookups = Vec::from_iter(lookups);

@@ -2,7 +2,7 @@
 
 use tempfile::TempDir;
 
-use crate::support::{Nsqd, Outcome, is_reference, run_to_exit, server_command};
+use crate::support::{Nsqd, Outcome, run_to_exit, server_command};
 
 /// Runs the server with these flags until it ends.
 #[track_caller]
@@ -55,9 +55,6 @@ fn an_unknown_flag_or_a_bad_value_ends_with_two() {
 
 #[test]
 fn a_negative_mem_queue_size_is_a_bad_value() {
-    if is_reference() {
-        return; // nsqd starts, but cannot create any topic
-    }
     let outcome = run(&["-mem-queue-size=-1"]);
     assert_eq!(outcome.code, Some(2), "{outcome:?}");
     assert!(outcome.stderr.lines().next().unwrap().contains("mem-queue-size"), "{outcome:?}");
@@ -65,9 +62,6 @@ fn a_negative_mem_queue_size_is_a_bad_value() {
 
 #[test]
 fn a_flag_that_means_nothing_is_one_line_in_the_log_and_the_node_starts() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&["-verbose", "-queue-scan-worker-pool-max=8", "-worker-id"]);
     let log = node.log();
     for flag in ["-verbose", "-queue-scan-", "-worker-id"] {
@@ -78,9 +72,6 @@ fn a_flag_that_means_nothing_is_one_line_in_the_log_and_the_node_starts() {
 
 #[test]
 fn a_log_in_json_is_an_object_a_line_to_the_last_one() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&["-log-format=json"]);
     node.post_ok("/topic/create?topic=t", b"");
     node.terminate();
@@ -157,10 +148,8 @@ fn a_data_path_in_use_is_refused_in_one_line() {
 fn an_address_in_use_is_named_in_one_line() {
     let first = Nsqd::start(&[]);
     let mut addresses = vec![("-tcp-address", first.tcp()), ("-http-address", first.http())];
-    if !is_reference() {
-        addresses.push(("-gossip-address", first.gossip()));
-        addresses.push(("-lookup-http-address", first.lookup_http()));
-    }
+    addresses.push(("-gossip-address", first.gossip()));
+    addresses.push(("-lookup-http-address", first.lookup_http()));
     for (flag, address) in addresses {
         let second = Nsqd::prepare(&[&format!("{flag}={address}")]);
         let outcome = run_to_exit(second.command());
@@ -181,9 +170,6 @@ fn values_out_of_range_are_refused_in_one_line() {
 
 #[test]
 fn an_empty_address_turns_a_listener_off() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&["-lookup-http-address=", "-lookup-tcp-address="]);
     assert!(std::net::TcpStream::connect(node.lookup_http()).is_err());
     assert_eq!(node.get("/nodes").status, 200, "the same answers are on the HTTP address");

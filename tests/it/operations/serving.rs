@@ -1,6 +1,6 @@
 //! `/health/serving`, the readiness of a pod on Kubernetes.
 
-use crate::support::{Cluster, Nsqd, eventually, is_reference};
+use crate::support::{Cluster, Nsqd, eventually};
 
 fn serving(node: &Nsqd) -> String {
     node.get("/health/serving").text()
@@ -30,9 +30,6 @@ fn assert_still_waits(earlier: &Nsqd) {
 
 #[test]
 fn a_full_node_gets_clients_only_if_no_other_node_takes_publishes() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::with(2, &["-max-disk-bytes=8000000"]);
     let all_serve = || cluster.nodes.iter().all(|node| serving(node) == "OK");
     eventually("both serve", all_serve);
@@ -47,9 +44,6 @@ fn a_full_node_gets_clients_only_if_no_other_node_takes_publishes() {
 
 #[test]
 fn a_node_does_not_serve_before_its_seed_answers() {
-    if is_reference() {
-        return;
-    }
     let earlier = waiting_in_vain();
     let mut seed = Nsqd::prepare(&[]);
     let mut node = Nsqd::prepare(&[]);
@@ -64,9 +58,6 @@ fn a_node_does_not_serve_before_its_seed_answers() {
 
 #[test]
 fn a_node_that_is_its_own_seed_serves_at_once_unless_it_needs_replicas() {
-    if is_reference() {
-        return;
-    }
     let earlier = waiting_in_vain();
     let own_seed = |flags: &[&str]| {
         let mut node = Nsqd::prepare(flags);
@@ -86,9 +77,6 @@ fn a_node_that_is_its_own_seed_serves_at_once_unless_it_needs_replicas() {
 
 #[test]
 fn a_first_node_with_safety_waits_for_the_others() {
-    if is_reference() {
-        return;
-    }
     let mut first = Nsqd::prepare(&["-safety=machine"]);
     first.set_seeds(vec![first.gossip()]);
     first.launch();

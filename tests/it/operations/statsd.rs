@@ -3,7 +3,7 @@
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
-use crate::support::{Deadline, LIMIT, Nsqd, Port, eventually, for_a_while, is_reference};
+use crate::support::{Deadline, LIMIT, Nsqd, Port, eventually, for_a_while};
 
 /// The last line of every report.
 const LAST: &str = "mem.gc_runs:0|c";
@@ -145,9 +145,6 @@ fn what_is_ephemeral_can_be_left_out() {
 
 #[test]
 fn the_datagrams_of_a_report_are_spread_over_its_interval_but_not_when_the_node_stops() {
-    if is_reference() {
-        return;
-    }
     let mut statsd = Statsd::listen("127.0.0.1:0");
     let interval = Duration::from_secs(10);
     let spread = Duration::from_secs(9);
@@ -170,9 +167,6 @@ fn the_datagrams_of_a_report_are_spread_over_its_interval_but_not_when_the_node_
 
 #[test]
 fn statsd_that_is_not_there_is_one_warning_and_is_found_when_it_comes() {
-    if is_reference() {
-        return;
-    }
     let port = Port::reserve();
     let address = port.address();
     let node = Nsqd::start(&[

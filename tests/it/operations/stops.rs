@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use crate::replication::replicas::{take_all_of_channel, wait_for_replicas};
-use crate::support::{Cluster, Nsqd, Port, eventually, is_reference};
+use crate::support::{Cluster, Nsqd, Port, eventually};
 
 fn has_replica(node: &Nsqd) -> bool {
     node.data_path().join("chapters/t.topic").exists()
@@ -25,9 +25,6 @@ fn publish_backlog(cluster: &Cluster) -> BTreeSet<String> {
 
 #[test]
 fn partners_that_stop_together_leave_their_backlog_to_the_node_that_stays() {
-    if is_reference() {
-        return;
-    }
     // At this rate an ordinary repair would take longer than a test waits.
     let flags = ["-replicas=2", "-drain-on-stop=1h", "-repair-rate=10000", "-takeover-after=1s"];
     let mut cluster = Cluster::with(3, &flags);
@@ -46,9 +43,6 @@ fn partners_that_stop_together_leave_their_backlog_to_the_node_that_stays() {
 
 #[test]
 fn the_last_node_does_not_wait_and_logs_how_many_messages_it_keeps() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&["-replicas=2", "-drain-on-stop=10m"]);
     node.create_channel("t", "c");
     node.post_ok("/mpub?topic=t", b"a\nb\nc");
@@ -60,9 +54,6 @@ fn the_last_node_does_not_wait_and_logs_how_many_messages_it_keeps() {
 
 #[test]
 fn the_drain_and_the_gateway_share_one_deadline() {
-    if is_reference() {
-        return;
-    }
     const DRAIN: Duration = Duration::from_secs(10);
     let port = Port::reserve();
     let gateway = format!("-gateway-tcp-address=127.0.0.1:{port}");

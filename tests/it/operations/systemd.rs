@@ -8,13 +8,10 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::support::{LIMIT, Nsqd, Outcome, get, is_reference, run_to_exit, socket_folder};
+use crate::support::{LIMIT, Nsqd, Outcome, get, run_to_exit, socket_folder};
 
 #[test]
 fn systemd_is_notified_when_clients_are_served() {
-    if is_reference() {
-        return;
-    }
     let folder = socket_folder();
     let path = folder.path().join("notify");
     assert_notifies(&UnixDatagram::bind(&path).expect("a socket"), path.as_os_str());
@@ -26,9 +23,6 @@ fn systemd_is_notified_at_an_abstract_socket_too() {
     use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::net::SocketAddr;
 
-    if is_reference() {
-        return;
-    }
     // No other test has this folder, and so none has its name.
     let folder = socket_folder();
     let name = folder.path().display().to_string();
@@ -53,9 +47,6 @@ fn assert_notifies(systemd: &UnixDatagram, address: &OsStr) {
 
 #[test]
 fn under_systemd_a_bad_config_file_has_the_exit_code_that_prevents_a_restart() {
-    if is_reference() {
-        return;
-    }
     let folder = socket_folder();
     let path = folder.path().join("grapevine.toml");
     let exit_code = |text: &str, is_under_systemd: bool| {
@@ -79,9 +70,6 @@ fn under_systemd_a_bad_config_file_has_the_exit_code_that_prevents_a_restart() {
 #[test]
 fn under_systemd_an_invalid_auth_key_or_policy_file_prevents_a_restart_and_a_missing_one_does_not()
 {
-    if is_reference() {
-        return;
-    }
     let folder = socket_folder();
     let invalid = folder.path().join("invalid.toml");
     std::fs::write(&invalid, "= 5").expect("written");
@@ -123,9 +111,6 @@ fn under_systemd_an_invalid_auth_key_or_policy_file_prevents_a_restart_and_a_mis
 
 #[test]
 fn lines_have_priorities_only_if_they_go_to_the_journal() {
-    if is_reference() {
-        return;
-    }
     let folder = TempDir::new().expect("a folder");
     let path = folder.path().join("log");
     let inode = File::create(&path).and_then(|file| file.metadata()).expect("a file");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Frame, Nsqd, RawClient, eventually, is_reference, mpub_body};
+use crate::support::{Frame, Nsqd, RawClient, eventually, mpub_body};
 
 /// A node in zone z1 of region r1 that prefers near consumers.
 fn aware(flags: &[&str]) -> Nsqd {
@@ -108,9 +108,6 @@ fn messages_go_to_the_zone_then_to_the_region_then_anywhere() {
 
 #[test]
 fn messages_from_the_disk_are_counted_by_nearness_as_well() {
-    if is_reference() {
-        return; // nsqd counts only messages that never left memory
-    }
     let node = aware(&["-mem-queue-size=0"]);
     node.create_channel("t", "c");
     publish(&node, 10);
@@ -124,9 +121,6 @@ fn messages_from_the_disk_are_counted_by_nearness_as_well() {
 
 #[test]
 fn a_client_that_does_not_say_where_it_is_is_far() {
-    if is_reference() {
-        return; // for nsqd, two empty zones are the same place
-    }
     let node =
         Nsqd::start(&["-enable-experiment=topology-aware-consumption", "-topology-region=r1"]);
     let mut silent = node.client();
@@ -169,9 +163,6 @@ fn a_channel_takes_no_more_consumers_than_it_may() {
 
 #[test]
 fn a_client_that_writes_but_does_not_read_loses_its_connection_and_what_it_held() {
-    if is_reference() {
-        return; // nsqd keeps the connection, without messages or heartbeats, while it writes
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     let mut producer = node.client();

@@ -5,13 +5,10 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{Frame, Nsqd, RawClient, eventually, get, is_reference, request};
+use crate::support::{Frame, Nsqd, RawClient, eventually, get, request};
 
 #[test]
 fn the_timeout_of_a_message_on_a_new_channel_is_kept_to_the_second() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&["-msg-timeout=1s"]);
     let mut consumer = node.consumer("t", "c", 1);
     let published = Instant::now();
@@ -28,9 +25,6 @@ fn the_timeout_of_a_message_on_a_new_channel_is_kept_to_the_second() {
 
 #[test]
 fn a_deferral_starts_when_it_is_published_even_if_no_channel_is_there() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let mut producer = node.client();
     for line in ["DPUB over 500", "DPUB running 3600000"] {
@@ -53,9 +47,6 @@ fn a_deferral_starts_when_it_is_published_even_if_no_channel_is_there() {
 
 #[test]
 fn a_message_may_be_deferred_for_days_and_a_whole_mpub_too() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&["-max-defer-timeout=168h", "-max-req-timeout=1m"]);
     node.create_channel("t", "c");
     let mut producer = node.client();
@@ -75,9 +66,6 @@ fn a_message_may_be_deferred_for_days_and_a_whole_mpub_too() {
 
 #[test]
 fn a_star_is_not_a_wild_card_of_the_lookup_api() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("b", "c");
     node.create_channel("a", "c");
@@ -90,9 +78,6 @@ fn a_star_is_not_a_wild_card_of_the_lookup_api() {
 
 #[test]
 fn a_negative_length_does_not_end_the_lookup_server() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let mut client = RawClient::connect(&node.lookup_tcp());
     client.send(b"  V1IDENTIFY\n\xff\xff\xff\xff");
@@ -107,9 +92,6 @@ fn a_negative_length_does_not_end_the_lookup_server() {
 
 #[test]
 fn there_is_no_go_profiler() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     for path in ["/debug/pprof/", "/debug/pprof/heap"] {
         assert_eq!(node.get(path).status, 404, "{path}");
@@ -122,9 +104,6 @@ fn there_is_no_go_profiler() {
 
 #[test]
 fn sighup_does_not_end_a_node() {
-    if is_reference() {
-        return; // SIGHUP ends nsqd at once, and messages that are only in memory are lost
-    }
     let mut node = Nsqd::start(&["-durability=memory"]);
     node.create_channel("t", "c");
     node.client().publish("t", b"in memory");
@@ -137,9 +116,6 @@ fn sighup_does_not_end_a_node() {
 
 #[test]
 fn mem_queue_size_limits_what_is_ephemeral_and_splits_depth_and_nothing_else() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&["-mem-queue-size=3"]);
     node.create_channel("t", "c");
     node.create_channel("t", "e%23ephemeral");
@@ -160,9 +136,6 @@ fn mem_queue_size_limits_what_is_ephemeral_and_splits_depth_and_nothing_else() {
 
 #[test]
 fn memory_in_stats_has_the_keys_of_go_s_collector_and_one_value() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let mut memory = node.get("/stats?format=json").json()["memory"].take();
     let resident = memory["heap_in_use_bytes"].take();
@@ -177,9 +150,6 @@ fn memory_in_stats_has_the_keys_of_go_s_collector_and_one_value() {
 
 #[test]
 fn compression_that_is_not_on_offer_is_declined() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&["-snappy=false", "-deflate=false"]);
     let mut client = node.client();
     let features = br#"{"feature_negotiation":true,"snappy":true,"deflate":true,"tls_v1":true}"#;

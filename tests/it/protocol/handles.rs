@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use crate::support::{Frame, Nsqd, eventually, is_reference};
+use crate::support::{Frame, Nsqd, eventually};
 
 const HANDLES: u32 = 100;
 
@@ -34,9 +34,6 @@ fn more_topics_than_file_handles_take_messages_also_after_a_restart() {
 
 #[test]
 fn clients_beyond_the_limit_wait_and_the_others_are_served() {
-    if is_reference() {
-        return; // nsqd then answers no client
-    }
     let node = node_with_many_topics();
     let mut first = node.client();
     let mut clients: Vec<TcpStream> = Vec::new();

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Nsqd, Response, get, is_reference, mpub_body, post, request};
+use crate::support::{Nsqd, Response, get, mpub_body, post, request};
 
 #[track_caller]
 fn assert_error(answer: &Response, status: u16, code: &str) {
@@ -109,7 +109,7 @@ fn stats_have_nsqd_s_keys_in_nsqd_s_order() {
         value.as_object().expect("an object").keys().cloned().collect()
     };
     // Grapevine's own key comes last.
-    let ours = if is_reference() { &[][..] } else { &["draining"] };
+    let ours = &["draining"];
     let nsqd_s = ["version", "health", "start_time", "topics", "producers"];
     assert_eq!(keys(&stats), [&nsqd_s[..], ours].concat());
     assert_eq!(
@@ -186,9 +186,6 @@ fn bytes_that_are_not_http_get_a_plain_400() {
 
 #[test]
 fn any_node_answers_nsqlookupd_s_api_on_both_addresses() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     for address in [node.http(), node.lookup_http()] {
@@ -225,9 +222,6 @@ fn any_node_answers_nsqlookupd_s_api_on_both_addresses() {
 
 #[test]
 fn a_tombstone_hides_a_producer_from_lookup_but_not_from_nodes() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     let lookup = node.lookup_http();

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 
-use crate::support::{Cluster, Deadline, is_reference};
+use crate::support::{Cluster, Deadline};
 
 /// Messages that each client publishes, at most one every 5 ms.
 const COUNT: usize = 600;
@@ -95,9 +95,6 @@ fn survives_the_death_of_a_node(command: Command) {
 /// `one_dies`, node 1 is killed after a quarter of the messages and is back after two thirds.
 #[track_caller]
 fn loses_nothing(mut command: Command, one_dies: bool) {
-    if is_reference() {
-        return;
-    }
     // A client may rely on nsqd's timeout for a message that it has dropped.
     let mut cluster = Cluster::with(3, &["-msg-timeout=1m"]);
     let addresses: Vec<String> = cluster.nodes.iter().map(|node| node.tcp()).collect();

@@ -2,7 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 
-use crate::support::{GATEWAY_PORTS, Nsqd, connect, gateway_address, is_reference, set_policy};
+use crate::support::{GATEWAY_PORTS, Nsqd, connect, gateway_address, set_policy};
 
 fn peak_kilobytes(node: &Nsqd) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("Linux");
@@ -13,9 +13,6 @@ fn peak_kilobytes(node: &Nsqd) -> u64 {
 #[test]
 #[ignore = "slow without optimisation; `.ci/run optimised` runs it"]
 fn tiny_lines_take_little_memory_and_a_limit_refuses_them_as_a_whole() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     let before = peak_kilobytes(&node);
@@ -30,9 +27,6 @@ fn tiny_lines_take_little_memory_and_a_limit_refuses_them_as_a_whole() {
 
 #[test]
 fn a_gateway_does_not_wait_for_an_oversized_body() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&GATEWAY_PORTS);
     for (path, code) in [("pub", "MSG_TOO_BIG"), ("mpub", "BODY_TOO_BIG")] {
         let mut stream = connect(&gateway_address(&node, "HTTP")).expect("it listens");

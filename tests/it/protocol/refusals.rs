@@ -1,13 +1,10 @@
 //! HTTP refusals name their limits, and no delay is ignored.
 
 use crate::queues::rejection::{Standalone, take};
-use crate::support::{GATEWAY_PORTS, Nsqd, assert_says, gateway_address, is_reference, post};
+use crate::support::{GATEWAY_PORTS, Nsqd, assert_says, gateway_address, post};
 
 #[test]
 fn a_refusal_names_its_limit_at_every_port_and_the_bodies_of_nsqd_stay() {
-    if is_reference() {
-        return;
-    }
     let limits = ["-max-msg-size=3", "-max-req-timeout=2m", "-max-defer-timeout=3m"];
     let node = Nsqd::start(&[&limits[..], &GATEWAY_PORTS].concat());
     let standalone = Standalone::before(&node);
@@ -42,9 +39,6 @@ fn a_refusal_names_its_limit_at_every_port_and_the_bodies_of_nsqd_stay() {
 
 #[test]
 fn a_delay_has_two_names_and_takes_a_unit() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     let standalone = Standalone::before(&node);

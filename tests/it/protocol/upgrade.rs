@@ -8,8 +8,7 @@ use rustls::version::{TLS12, TLS13};
 use serde_json::Value;
 
 use crate::support::{
-    AuthServer, Certificates, Frame, LIMIT, Nsqd, RawClient, command, eventually, is_reference,
-    refusal,
+    AuthServer, Certificates, Frame, LIMIT, Nsqd, RawClient, command, eventually, refusal,
 };
 
 /// Publishes `body` and receives it as a consumer.
@@ -85,9 +84,7 @@ fn tls_carries_commands_and_shows_in_stats() {
         let shown = &node.channel_stats(name, "c")["clients"][0];
         assert_eq!(shown["tls"], true, "{shown}");
         assert_eq!(shown["tls_version"], name, "{shown}");
-        if !is_reference() {
-            assert!(shown["tls_cipher_suite"].as_str().unwrap().starts_with("TLS_"), "{shown}");
-        }
+        assert!(shown["tls_cipher_suite"].as_str().unwrap().starts_with("TLS_"), "{shown}");
     }
     node.client().publish("plain", b"still spoken");
 }
@@ -110,9 +107,6 @@ fn compression_works_inside_tls_with_an_ok_for_each() {
 
 #[test]
 fn what_comes_with_the_identify_is_the_front_of_the_new_layer() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let mut early = snap::write::FrameEncoder::new(Vec::new());
     early.write_all(&command("PUB t", Some(b"early"))).unwrap();
@@ -128,9 +122,6 @@ fn what_comes_with_the_identify_is_the_front_of_the_new_layer() {
 
 #[test]
 fn a_layer_is_put_on_once_however_often_it_is_asked_for() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let mut client = RawClient::packed(negotiate(&node, &["snappy"]), "snappy");
     client.expect_ok();
@@ -207,9 +198,6 @@ fn a_handshake_that_never_comes_ends_after_five_seconds() {
 
 #[test]
 fn tls_1_2_is_the_oldest_version_whatever_the_flag_allows() {
-    if is_reference() {
-        return;
-    }
     let certificates = Certificates::new();
     let log = certificates.node(&["-tls-min-version=tls1.0"]).log();
     assert_eq!(log.matches("1.2 is the oldest supported version").count(), 1, "{log}");
@@ -219,9 +207,6 @@ fn tls_1_2_is_the_oldest_version_whatever_the_flag_allows() {
 
 #[test]
 fn a_certificate_that_cannot_be_used_is_one_line_that_names_the_flag() {
-    if is_reference() {
-        return;
-    }
     let certificates = Certificates::new();
     let file = |flag, name| certificates.flag(flag, name);
     let cert = file("tls-cert", "server.pem");
@@ -240,9 +225,6 @@ fn a_certificate_that_cannot_be_used_is_one_line_that_names_the_flag() {
 /// nsqd accepts these keys. `rsa-1024.pem` has a certificate that no client trusts, and its key.
 #[test]
 fn a_key_that_cannot_be_used_is_refused_with_those_that_can() {
-    if is_reference() {
-        return;
-    }
     let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/support/keys");
     for name in ["rsa-1024.pem", "p-521.pem"] {
         let cert = format!("-tls-cert={keys}/rsa-1024.pem");
@@ -254,9 +236,6 @@ fn a_key_that_cannot_be_used_is_refused_with_those_that_can() {
 
 #[test]
 fn a_policy_without_its_authority_is_refused() {
-    if is_reference() {
-        return;
-    }
     let certificates = Certificates::new();
     let cert = certificates.flag("tls-cert", "server.pem");
     let key = certificates.flag("tls-key", "server.key");

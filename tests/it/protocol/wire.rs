@@ -4,9 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{
-    Deadline, Frame, LIMIT, Nsqd, RawClient, is_reference, message_body_of, mpub_body,
-};
+use crate::support::{Deadline, Frame, LIMIT, Nsqd, RawClient, message_body_of, mpub_body};
 
 const OK_FRAME: &[u8] = b"\0\0\0\x06\0\0\0\0OK";
 
@@ -262,9 +260,6 @@ fn ephemeral_channels_and_topics_end_with_their_last_client() {
 
 #[test]
 fn a_client_that_never_sends_its_magic_does_not_delay_a_clean_stop() {
-    if is_reference() {
-        return; // a defect of nsqd: it waits for such clients
-    }
     let mut node = Nsqd::start(&[]);
     let _silent = RawClient::connect(&node.tcp());
     assert!(node.terminate().success());

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use self::queue::{Entrance, Queue};
-use crate::support::{Frame, Nsqd, RawClient, eventually, is_reference, set_policy};
+use crate::support::{Frame, Nsqd, RawClient, eventually, set_policy};
 
 macro_rules! at_both_ports {
     ($($test:ident)*) => {
@@ -26,9 +26,7 @@ macro_rules! at_both_ports {
             $(
                 #[test]
                 fn $test() {
-                    if !crate::support::is_reference() {
-                        super::$test(super::Entrance::Gateway);
-                    }
+                    super::$test(super::Entrance::Gateway);
                 }
             )*
         }
@@ -142,9 +140,6 @@ fn the_messages_of_a_lost_consumer_reach_another_one(entrance: Entrance) {
 }
 
 fn what_a_lost_consumer_held_is_given_out_at_once(entrance: Entrance) {
-    if is_reference() {
-        return;
-    }
     let queue = Queue::start(entrance, &["-msg-timeout=15m"]);
     let mut lost = queue.consumer(1);
     queue.publish(&["held"]);
@@ -184,9 +179,6 @@ fn cls_is_answered_and_leaves_the_messages_in_flight_answerable(entrance: Entran
 }
 
 fn messages_are_not_held_back_for_the_sake_of_an_output_buffer(entrance: Entrance) {
-    if is_reference() {
-        return;
-    }
     let queue = Queue::start(entrance, &[]);
     let mut consumer = queue.consumer_with(&[json!({"output_buffer_timeout": -1})], 100);
     queue.publish(&["at once"]);
@@ -194,9 +186,6 @@ fn messages_are_not_held_back_for_the_sake_of_an_output_buffer(entrance: Entranc
 }
 
 fn messages_of_one_topic_and_one_consumer_come_in_order_however_many_there_are(entrance: Entrance) {
-    if is_reference() {
-        return;
-    }
     let queue = Queue::start(entrance, &["-mem-queue-size=3"]);
     for index in 0..50 {
         queue.publish(&[index.to_string()]);
@@ -208,9 +197,6 @@ fn messages_of_one_topic_and_one_consumer_come_in_order_however_many_there_are(e
 }
 
 fn with_in_order_a_key_waits_for_its_requeued_message(entrance: Entrance) {
-    if is_reference() {
-        return;
-    }
     let queue = Queue::start(entrance, &[]);
     set_policy(queue.far_node(), "channel = 'c'\nin_order = true");
     for node in queue.nodes() {
@@ -248,9 +234,6 @@ fn a_sampled_consumer_gets_its_share_and_the_rest_is_gone(entrance: Entrance) {
 }
 
 fn the_last_identify_before_sub_rules_delivery(entrance: Entrance) {
-    if is_reference() {
-        return; // nsqd keeps the first one's settings
-    }
     let queue = Queue::start(entrance, &[]);
     let first = json!({"sample_rate": 1, "msg_timeout": 900_000});
     let mut client =
@@ -273,9 +256,6 @@ fn each_idle_worker_gets_one_of_the_jobs(entrance: Entrance) {
 }
 
 fn a_job_that_has_timed_out_goes_to_an_idle_worker(entrance: Entrance) {
-    if is_reference() {
-        return; // nsqd picks any of them
-    }
     let queue = Queue::start(entrance, &["-msg-timeout=15m"]);
     let mut idle = queue.consumer(0);
     // Behind a gateway, the credit of the idle worker stays at the node of its last job.
@@ -308,9 +288,6 @@ fn a_worker_that_backs_off_leaves_the_jobs_to_the_others(entrance: Entrance) {
 }
 
 fn orderly_stops_of_busy_workers_cost_no_attempts(entrance: Entrance) {
-    if is_reference() {
-        return; // nsqd may send a message after CLOSE_WAIT
-    }
     let queue = Queue::start(entrance, &["-msg-timeout=15m"]);
     for node in queue.nodes() {
         node.post_ok("/mpub?topic=t", "job\n".repeat(3_000).as_bytes());
@@ -355,9 +332,6 @@ fn a_paused_channel_delivers_nothing_until_it_is_resumed(entrance: Entrance) {
 }
 
 fn a_job_that_always_fails_is_tried_as_often_as_the_policy_says(entrance: Entrance) {
-    if is_reference() {
-        return;
-    }
     let queue = Queue::start(entrance, &[]);
     set_policy(queue.far_node(), "channel = 'c'\nmax_attempts = 3");
     let mut worker = queue.consumer(1);

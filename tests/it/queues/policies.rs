@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::support::{Cluster, Frame, Nsqd, eventually, eventually_ok, is_reference, request};
+use crate::support::{Cluster, Frame, Nsqd, eventually, eventually_ok, request};
 
 /// Bodies of the messages that a channel shows.
 fn shown(node: &Nsqd, topic: &str, channel: &str) -> Vec<String> {
@@ -15,9 +15,6 @@ fn shown(node: &Nsqd, topic: &str, channel: &str) -> Vec<String> {
 
 #[test]
 fn finished_messages_come_again_after_a_seek_and_a_restart() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     node.create_channel("t", "slow"); // keeps the messages
     node.create_channel("t", "c");
@@ -36,9 +33,6 @@ fn finished_messages_come_again_after_a_seek_and_a_restart() {
 
 #[test]
 fn a_policy_reaches_all_nodes_and_one_that_comes_later() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     cluster.nodes[2].terminate();
     let text = b"[[policy]]\ntopic = \"t\"\nmax_messages = 1\n";
@@ -63,9 +57,6 @@ fn a_policy_reaches_all_nodes_and_one_that_comes_later() {
 
 #[test]
 fn a_message_that_always_fails_is_a_dead_letter_and_can_be_sent_back() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     node.create_channel("t", "other");
@@ -98,9 +89,6 @@ fn a_message_that_always_fails_is_a_dead_letter_and_can_be_sent_back() {
 
 #[test]
 fn a_draining_node_moves_dead_letters_and_is_empty_once_they_are_taken() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     let text = b"[[policy]]\ntopic = \"*\"\nchannel = \"c\"\nmax_attempts = 1\n";
@@ -126,9 +114,6 @@ fn a_draining_node_moves_dead_letters_and_is_empty_once_they_are_taken() {
 
 #[test]
 fn a_full_topic_of_dead_letters_takes_what_fits_and_keeps_back_no_others() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let text = b"[[policy]]\ntopic = \"*.dead\"\nmax_messages = 1\n\n\
                  [[policy]]\ntopic = \"t\"\nchannel = \"*\"\nmax_attempts = 1\n";
@@ -157,9 +142,6 @@ fn a_full_topic_of_dead_letters_takes_what_fits_and_keeps_back_no_others() {
 
 #[test]
 fn a_new_channel_gets_what_a_policy_has_retained_of_the_past() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let text = b"[[policy]]\ntopic = \"kept\"\nretention = \"1h\"\n";
     let changed = request(&node.http(), "PUT", "/config/policy", &[], text);
@@ -188,9 +170,6 @@ fn a_new_channel_gets_what_a_policy_has_retained_of_the_past() {
 
 #[test]
 fn a_node_at_its_limit_refuses_publishes_until_consumers_free_space() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&["-max-disk-bytes=500000"]);
     node.create_channel("t", "c");
     let publish = || node.post("/pub?topic=t", &[b'x'; 50_000]);
@@ -217,9 +196,6 @@ fn a_node_at_its_limit_refuses_publishes_until_consumers_free_space() {
 
 #[test]
 fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
     let text = b"[[policy]]\ntopic = \"t\"\nchannel = \"*\"\nmax_attempts = 1\nmax_messages = 2\n\
                  overflow = \"drop_oldest\"\n";

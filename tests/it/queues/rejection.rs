@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::support::{
     Cluster, GATEWAY_PORTS, Nsqd, Port, RawClient, Response, Running, assert_says, command_of,
-    eventually, gateway_address, get, is_reference, post, request, set_policy,
+    eventually, gateway_address, get, post, request, set_policy,
 };
 
 const DONE: &str = r#"{"done":1,"refused":[]}"#;
@@ -68,9 +68,6 @@ fn assert_refused(answer: &Response, status: u16, code: &str) {
 
 #[test]
 fn a_reason_outlives_a_crash_the_return_of_other_letters_and_a_drain() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(2);
     let [node, other] = &mut cluster.nodes[..] else { unreachable!() };
     node.post_ok("/mpub?topic=t", b"a\nb");
@@ -98,9 +95,6 @@ fn a_reason_outlives_a_crash_the_return_of_other_letters_and_a_drain() {
 
 #[test]
 fn a_letter_of_a_drained_node_is_returned_from_behind_those_of_its_new_node() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let mut ids = Vec::new();
     for node in [0, 0, 1, 1].map(|index| &cluster.nodes[index]) {
@@ -120,9 +114,6 @@ fn a_letter_of_a_drained_node_is_returned_from_behind_those_of_its_new_node() {
 
 #[test]
 fn any_port_finds_the_node_of_a_message_also_while_a_third_hangs() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::with(3, &GATEWAY_PORTS);
     let [owner, asked, third] = &cluster.nodes[..] else { unreachable!() };
     third.create_channel("t", "c");
@@ -154,9 +145,6 @@ fn any_port_finds_the_node_of_a_message_also_while_a_third_hangs() {
 
 #[test]
 fn a_rejection_at_any_node_frees_the_key_at_the_home() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     set_policy(&cluster.nodes[0], "channel = 'c'\nin_order = true");
     for node in &cluster.nodes {
@@ -175,9 +163,6 @@ fn a_rejection_at_any_node_frees_the_key_at_the_home() {
 
 #[test]
 fn a_message_that_cannot_be_a_dead_letter_is_refused_and_kept() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     let http = node.http();
     let limit = b"[[policy]]\ntopic = 't.c.dead'\nmax_messages = 1";
@@ -203,9 +188,6 @@ fn a_message_that_cannot_be_a_dead_letter_is_refused_and_kept() {
 
 #[test]
 fn a_worker_rejects_with_its_own_secret_and_only_in_its_channel() {
-    if is_reference() {
-        return;
-    }
     let client = |name| {
         format!(
             "[[client]]\nsecret = 'of-{name}'\nidentity = '{name}'\n[[client.permit]]\n\
@@ -232,9 +214,6 @@ fn a_worker_rejects_with_its_own_secret_and_only_in_its_channel() {
 
 #[test]
 fn a_node_without_the_route_is_named_and_keeps_its_message() {
-    if is_reference() {
-        return;
-    }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {

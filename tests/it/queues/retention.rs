@@ -6,9 +6,7 @@ use serde_json::Value;
 
 use crate::replication::replicas::wait_for_replicas;
 use crate::storage::restart::files_with_extension;
-use crate::support::{
-    Cluster, Frame, Nsqd, assert_says, eventually, is_reference, set_policy, tool,
-};
+use crate::support::{Cluster, Frame, Nsqd, assert_says, eventually, set_policy, tool};
 
 const ALL: [&str; 3] = ["1", "2", "3"];
 
@@ -81,9 +79,6 @@ fn drain(node: &Nsqd) -> Value {
 
 #[test]
 fn a_replay_right_after_a_crash_has_the_messages_of_the_last_process() {
-    if is_reference() {
-        return;
-    }
     for replicas in ["-replicas=1", "-replicas=2"] {
         let mut cluster = retaining(2, &[replicas, "-takeover-after=1h"]);
         let [node, other] = &mut cluster.nodes[..] else { panic!("two nodes") };
@@ -102,9 +97,6 @@ fn a_replay_right_after_a_crash_has_the_messages_of_the_last_process() {
 
 #[test]
 fn retained_messages_survive_their_node() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
     assert_delivers(first, &ALL);
@@ -118,9 +110,6 @@ fn retained_messages_survive_their_node() {
 
 #[test]
 fn a_replay_gets_the_messages_of_a_node_that_has_just_gone_silent() {
-    if is_reference() {
-        return;
-    }
     for route in ["/cluster/seek", "/channel/seek"] {
         let cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
         let [silent, heir] = &cluster.nodes[..] else { panic!("two nodes") };
@@ -138,9 +127,6 @@ fn a_replay_gets_the_messages_of_a_node_that_has_just_gone_silent() {
 
 #[test]
 fn a_node_that_was_down_applies_a_replay_once() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = retaining(2, &[]);
     cluster.wait_until_agreed();
     let [away, other] = &mut cluster.nodes[..] else { panic!("two nodes") };
@@ -162,9 +148,6 @@ fn a_node_that_was_down_applies_a_replay_once() {
 
 #[test]
 fn a_new_channel_from_the_oldest_message_gets_those_of_all_nodes_once() {
-    if is_reference() {
-        return;
-    }
     let cluster = retaining(2, &[]);
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
     cluster.wait_until_agreed();
@@ -185,9 +168,6 @@ fn a_new_channel_from_the_oldest_message_gets_those_of_all_nodes_once() {
 
 #[test]
 fn a_replay_goes_on_after_a_failover() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
     assert_delivers(first, &ALL);
@@ -201,9 +181,6 @@ fn a_replay_goes_on_after_a_failover() {
 
 #[test]
 fn a_replay_goes_on_after_a_restart() {
-    if is_reference() {
-        return;
-    }
     for (count, replicas) in [(1, "-replicas=1"), (2, "-replicas=2")] {
         let mut cluster = retaining(count, &[replicas]);
         let node = &mut cluster.nodes[0];
@@ -217,9 +194,6 @@ fn a_replay_goes_on_after_a_restart() {
 
 #[test]
 fn retained_messages_return_to_their_node_with_a_replay_that_began_elsewhere() {
-    if is_reference() {
-        return;
-    }
     for is_replayed in [false, true] {
         let mut cluster = retaining(2, &["-replicas=2", "-takeover-after=1s"]);
         let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
@@ -240,9 +214,6 @@ fn retained_messages_return_to_their_node_with_a_replay_that_began_elsewhere() {
 
 #[test]
 fn a_replay_that_began_after_a_failover_goes_on_when_the_writer_returns() {
-    if is_reference() {
-        return;
-    }
     // Both nodes begin a term of the same number, and their ids decide.
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
     let id = |node: &Nsqd| node.get("/members").json()["node"].to_string();
@@ -262,9 +233,6 @@ fn a_replay_that_began_after_a_failover_goes_on_when_the_writer_returns() {
 
 #[test]
 fn a_topic_that_was_deleted_while_its_node_was_away_retains_nothing() {
-    if is_reference() {
-        return;
-    }
     for is_created_again in [false, true] {
         let mut cluster = retaining(2, &[]);
         let [away, other] = &mut cluster.nodes[..] else { panic!("two nodes") };
@@ -290,9 +258,6 @@ fn a_topic_that_was_deleted_while_its_node_was_away_retains_nothing() {
 
 #[test]
 fn a_drain_ends_when_a_third_node_has_the_retained_messages_too() {
-    if is_reference() {
-        return;
-    }
     let cluster = retaining(3, &["-replicas=2"]);
     let leaving = &cluster.nodes[0];
     let rules = "retention = '1h'\nscope = 'node'\n[[policy]]\ntopic = '*'\nchannel = 'c'\n";
@@ -306,9 +271,6 @@ fn a_drain_ends_when_a_third_node_has_the_retained_messages_too() {
 
 #[test]
 fn a_drain_moves_retained_messages_and_a_replay_delivers_each_once() {
-    if is_reference() {
-        return;
-    }
     for replicas in ["-replicas=1", "-replicas=2"] {
         let cluster = retaining(2, &[replicas]);
         let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
@@ -325,9 +287,6 @@ fn a_drain_moves_retained_messages_and_a_replay_delivers_each_once() {
 
 #[test]
 fn a_drain_moves_messages_from_before_the_retention_and_a_replay_delivers_each_once() {
-    if is_reference() {
-        return;
-    }
     for finished in 0..=ALL.len() {
         let cluster = Cluster::of(2);
         let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
@@ -361,9 +320,6 @@ fn create_from_oldest(node: &Nsqd) {
 
 #[test]
 fn a_drain_moves_the_retained_messages_of_a_topic_without_a_durable_channel() {
-    if is_reference() {
-        return;
-    }
     for is_retained_at_first in [true, false] {
         let cluster = Cluster::of(2);
         let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
@@ -380,9 +336,6 @@ fn a_drain_moves_the_retained_messages_of_a_topic_without_a_durable_channel() {
 
 #[test]
 fn retained_messages_of_a_topic_without_a_durable_channel_survive_their_node() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
     set_policy(first, "retention = \"1h\"");
@@ -396,9 +349,6 @@ fn retained_messages_of_a_topic_without_a_durable_channel_survive_their_node() {
 
 #[test]
 fn retained_messages_of_a_topic_without_a_durable_channel_expire_while_a_replica_is_away() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-max-bytes-per-file=1024"]);
     let [node, away] = &mut cluster.nodes[..] else { panic!("two nodes") };
     set_policy(node, "retention = \"1h\"");
@@ -416,9 +366,6 @@ fn retained_messages_of_a_topic_without_a_durable_channel_expire_while_a_replica
 
 #[test]
 fn a_replay_can_begin_while_a_drain_waits_for_a_consumer() {
-    if is_reference() {
-        return;
-    }
     let cluster = retaining(2, &["-msg-timeout=15m"]);
     let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
     staying.create_channel("t", "c");
@@ -432,9 +379,6 @@ fn a_replay_can_begin_while_a_drain_waits_for_a_consumer() {
 
 #[test]
 fn a_drain_names_no_messages_that_were_gone_before_the_retention() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let node = &cluster.nodes[0];
     node.create_channel("t", "c");
@@ -448,9 +392,6 @@ fn a_drain_names_no_messages_that_were_gone_before_the_retention() {
 
 #[test]
 fn the_drain_of_the_only_node_ends_and_names_its_retained_messages() {
-    if is_reference() {
-        return;
-    }
     let cluster = retaining(1, &[]);
     assert_delivers(&cluster.nodes[0], &ALL);
     assert_eq!(drain(&cluster.nodes[0])["retained"][0]["messages"], 3);

@@ -1,7 +1,7 @@
 //! Finding one message among many, and taking it out.
 
 use crate::queues::rejection::{letters, take};
-use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference};
+use crate::support::{Cluster, Nsqd, assert_says, eventually};
 
 fn id_of(node: &Nsqd, text: &str) -> Option<String> {
     let found = node.get(&format!("/channel/peek?topic=t&channel=c&contains={text}")).json();
@@ -10,9 +10,6 @@ fn id_of(node: &Nsqd, text: &str) -> Option<String> {
 
 #[test]
 fn any_message_is_found_behind_a_long_backlog_and_stays_out_after_a_crash() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     node.post_ok("/pub?topic=t", b"running");
@@ -40,9 +37,6 @@ fn any_message_is_found_behind_a_long_backlog_and_stays_out_after_a_crash() {
 
 #[test]
 fn a_cancelled_job_does_not_come_back_with_a_failover() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2"]);
     let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
     first.create_channel("t", "c");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::replication::replicas::{take_all_of_channel, wait_for_replicas};
-use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, set_policy, tool};
+use crate::support::{Cluster, Nsqd, assert_says, eventually, set_policy, tool};
 
 fn publish(node: &Nsqd) -> BTreeSet<String> {
     node.create_channel("t", "c");
@@ -14,9 +14,6 @@ fn publish(node: &Nsqd) -> BTreeSet<String> {
 
 #[test]
 fn a_backlog_counts_as_missing_its_replicas_until_it_has_them() {
-    if is_reference() {
-        return;
-    }
     let mut first = Nsqd::start(&["-takeover-after=1s"]);
     let bodies = publish(&first);
     set_policy(&first, "replicas = 2");
@@ -33,9 +30,6 @@ fn a_backlog_counts_as_missing_its_replicas_until_it_has_them() {
 
 #[test]
 fn a_higher_factor_of_a_policy_holds_for_the_chapters_that_are_there() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::with(3, &["-replicas=2"]);
     let first = &cluster.nodes[0];
     wait_for_replicas(first, "first");
@@ -49,9 +43,6 @@ fn a_higher_factor_of_a_policy_holds_for_the_chapters_that_are_there() {
 
 #[test]
 fn a_topic_that_is_deleted_at_a_replica_alone_still_fails_over() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
     let [primary, replica] = &mut cluster.nodes[..] else { panic!("two nodes") };
     wait_for_replicas(primary, "first");
@@ -70,9 +61,6 @@ fn a_topic_that_is_deleted_at_a_replica_alone_still_fails_over() {
 
 #[test]
 fn a_consumer_that_knows_one_node_gets_its_backlog_after_a_restart() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(3, &["-replicas=2", "-min-replicas=2"]);
     let node = &mut cluster.nodes[0];
     eventually("publishes have replicas", || node.post("/pub?topic=first", b"x").status == 200);

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use crate::replication::replicas::{take_all_of_channel, wait_for_replicas};
-use crate::support::{Cluster, Nsqd, Trouble, eventually, is_reference};
+use crate::support::{Cluster, Nsqd, Trouble, eventually};
 
 const FLAGS: [&str; 2] = ["-replicas=2", "-takeover-after=1s"];
 
@@ -48,9 +48,6 @@ fn file(node: &Nsqd, name: &str) -> PathBuf {
 
 #[test]
 fn all_channels_get_the_messages_of_a_chapter_whose_states_are_empty_or_gone() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = killed_pair();
     std::fs::remove_file(file(&cluster.nodes[0], "chapter.state")).expect("a file");
     std::fs::write(file(&cluster.nodes[1], "chapter.state"), "").expect("a file");
@@ -78,9 +75,6 @@ fn damage(node: &Nsqd, body: &str) {
 
 #[test]
 fn a_damaged_message_is_skipped_and_comes_when_a_node_with_a_replica_returns() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = killed_pair();
     let replica = &mut cluster.nodes[1];
     damage(replica, "message 07");
@@ -94,9 +88,6 @@ fn a_damaged_message_is_skipped_and_comes_when_a_node_with_a_replica_returns() {
 
 #[test]
 fn replicas_that_are_damaged_in_different_places_repair_each_other() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = killed_pair();
     damage(&cluster.nodes[0], "message 07");
     damage(&cluster.nodes[1], "message 31");
@@ -108,9 +99,6 @@ fn replicas_that_are_damaged_in_different_places_repair_each_other() {
 
 #[test]
 fn the_scrub_repairs_a_replica_that_nobody_reads() {
-    if is_reference() {
-        return;
-    }
     let cluster = pair();
     let replica = &cluster.nodes[1];
     damage(replica, "message 07");
@@ -122,9 +110,6 @@ fn the_scrub_repairs_a_replica_that_nobody_reads() {
 
 #[test]
 fn damage_that_only_an_absent_node_can_repair_is_a_trouble_until_that_node_returns() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = pair();
     cluster.nodes[1].kill();
     damage(&cluster.nodes[0], "message 07");
@@ -138,9 +123,6 @@ fn damage_that_only_an_absent_node_can_repair_is_a_trouble_until_that_node_retur
 
 #[test]
 fn a_return_of_dead_letters_keeps_a_damaged_one_for_the_absent_node_that_has_it() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &FLAGS);
     let [writer, replica] = &mut cluster.nodes[..] else { unreachable!() };
     wait_for_replicas(writer, "first");
@@ -162,9 +144,6 @@ fn a_return_of_dead_letters_keeps_a_damaged_one_for_the_absent_node_that_has_it(
 
 #[test]
 fn no_file_is_replaced_by_one_that_is_not_synced() {
-    if is_reference() {
-        return;
-    }
     let trouble = Trouble::new("WATCHES_RENAMES");
     let mut node = trouble.node_with(&["-replicas=2"]);
     node.create_channel("t", "c");

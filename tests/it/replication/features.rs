@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::replication::replicas::wait_for_replicas;
-use crate::support::{Cluster, Nsqd, eventually, is_reference, request, socket_folder};
+use crate::support::{Cluster, Nsqd, eventually, request, socket_folder};
 
 /// Two nodes with this policy. The first has topic `t` with channel `c`.
 fn pair(policy: &str, flags: &[&str]) -> Cluster {
@@ -30,9 +30,6 @@ fn take(node: &Nsqd, channel: &str, count: usize) -> Vec<String> {
 
 #[test]
 fn a_dead_letter_outlives_its_node_with_its_reason() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = pair("[[policy]]\ntopic = \"t\"\nchannel = \"c\"\nmax_attempts = 1\n", &[]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
     first.post_ok("/pub?topic=t", b"poison");
@@ -55,9 +52,6 @@ fn a_dead_letter_outlives_its_node_with_its_reason() {
 
 #[test]
 fn a_failover_keeps_the_pause_of_a_channel() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = pair("# none\n", &[]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
     first.post_ok("/channel/pause?topic=t&channel=c", b"");
@@ -69,9 +63,6 @@ fn a_failover_keeps_the_pause_of_a_channel() {
 
 #[test]
 fn a_deleted_topic_comes_back_only_on_request() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = pair("# none\n", &[]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
     first.post_ok("/pub?topic=t", b"kept");
@@ -90,9 +81,6 @@ fn a_deleted_topic_comes_back_only_on_request() {
 
 #[test]
 fn a_long_delay_keeps_no_old_files_and_its_replica() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = pair("# none\n", &["-max-bytes-per-file=10000"]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
     first.post_ok("/pub?topic=t&defer=3000000", b"late");
@@ -110,9 +98,6 @@ fn a_long_delay_keeps_no_old_files_and_its_replica() {
 
 #[test]
 fn nodes_that_serve_tcp_on_unix_sockets_have_replicas_too() {
-    if is_reference() {
-        return;
-    }
     let folder = socket_folder();
     let prepare = |name: &str| {
         let socket = format!("-tcp-address={}", folder.path().join(name).display());
@@ -128,9 +113,6 @@ fn nodes_that_serve_tcp_on_unix_sockets_have_replicas_too() {
 
 #[test]
 fn a_deferred_message_in_a_long_chapter_stays_deferred_after_a_failover_and_a_restart() {
-    if is_reference() {
-        return;
-    }
     // A failover does not search a chapter that is this long, compared with its files.
     let mut cluster = pair("# none\n", &["-max-bytes-per-file=10000"]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::replication::replicas::{take_all_of_channel, wait_for_replicas};
-use crate::support::{Cluster, Nsqd, assert_says, eventually, is_reference, tool};
+use crate::support::{Cluster, Nsqd, assert_says, eventually, tool};
 
 /// With this rate a repair takes seconds, so a drain that does not wait for it is too early.
 const FLAGS: [&str; 4] =
@@ -15,9 +15,6 @@ fn has_replica(node: &Nsqd) -> bool {
 
 #[test]
 fn two_nodes_with_the_replica_are_removed_in_turn_and_then_the_primary_is_lost() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(4, &FLAGS);
     let (primary, others) = cluster.nodes.split_first_mut().expect("four nodes");
     wait_for_replicas(primary, "first");
@@ -38,9 +35,6 @@ fn two_nodes_with_the_replica_are_removed_in_turn_and_then_the_primary_is_lost()
 
 #[test]
 fn a_drain_among_too_few_nodes_ends_with_a_warning() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::with(2, &FLAGS);
     let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
     leaving.create_channel("t", "c");
@@ -51,9 +45,6 @@ fn a_drain_among_too_few_nodes_ends_with_a_warning() {
 
 #[test]
 fn a_node_that_dies_during_its_drain_is_no_success() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let [leaving, staying] = &cluster.nodes[..] else { panic!("two nodes") };
     leaving.create_channel("t", "c");
@@ -76,9 +67,6 @@ fn a_node_that_dies_during_its_drain_is_no_success() {
 
 #[test]
 fn a_drain_names_a_stopped_node_that_it_waits_for_and_ends_when_that_is_forgotten() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(3, &FLAGS);
     let [leaving, staying, stopped] = &mut cluster.nodes[..] else { panic!("three nodes") };
     leaving.create_channel("t", "c");
@@ -96,9 +84,6 @@ fn a_drain_names_a_stopped_node_that_it_waits_for_and_ends_when_that_is_forgotte
 
 #[test]
 fn a_node_returns_with_an_empty_disk_and_then_the_other_one_is_lost() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1h", "-repair-after=1h"]);
     let [other, wiped] = &mut cluster.nodes[..] else { panic!("two nodes") };
     wait_for_replicas(wiped, "first");
@@ -120,9 +105,6 @@ fn a_node_returns_with_an_empty_disk_and_then_the_other_one_is_lost() {
 
 #[test]
 fn the_wait_does_not_end_at_a_node_that_has_not_found_its_cluster() {
-    if is_reference() {
-        return;
-    }
     let alone = Nsqd::start(&["-replicas=2", "-min-replicas=2"]);
     eventually("it knows that it is alone", || tool(&alone, "status").1.contains("alone"));
     assert_says(&alone, "status -wait -timeout=1ms", 1, "A node is alone");
@@ -130,9 +112,6 @@ fn the_wait_does_not_end_at_a_node_that_has_not_found_its_cluster() {
 
 #[test]
 fn the_wait_ends_at_once_if_its_secret_is_refused() {
-    if is_reference() {
-        return;
-    }
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "[[client]]\nsecret = \"s\"\nhttp = [\"admin\"]\n").unwrap();
     let node = Nsqd::start(&["-http-auth", &format!("-auth-file={}", file.path().display())]);
@@ -141,9 +120,6 @@ fn the_wait_ends_at_once_if_its_secret_is_refused() {
 
 #[test]
 fn a_backup_fails_while_an_expected_node_is_stopped() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &FLAGS);
     let [running, stopped] = &mut cluster.nodes[..] else { panic!("two nodes") };
     wait_for_replicas(running, "t");
@@ -157,9 +133,6 @@ fn a_backup_fails_while_an_expected_node_is_stopped() {
 
 #[test]
 fn old_replicas_are_a_trouble_and_hold_up_a_drain_until_they_are_delivered() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &FLAGS);
     let [old, wiped] = &mut cluster.nodes[..] else { panic!("two nodes") };
     wait_for_replicas(old, "first");

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::support::{
     Cluster, Deadline, FakeLookupd, Frame, Nsqd, RawClient, eventually, eventually_ok,
-    is_reference, kill_while_publishing,
+    kill_while_publishing,
 };
 
 const FLAGS: [&str; 2] = ["-replicas=2", "-takeover-after=1s"];
@@ -77,9 +77,6 @@ pub(crate) fn take_all_of_channel(
 
 #[test]
 fn every_acknowledged_message_comes_although_its_node_and_the_disk_are_gone() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(&FLAGS);
     let acknowledged = kill_while_publishing(&mut cluster.nodes[0], "m", 3, 3_000);
     std::fs::remove_dir_all(cluster.nodes[0].data_path()).expect("the disk is gone");
@@ -95,9 +92,6 @@ fn kills() -> usize {
 
 #[test]
 fn node_after_node_may_die_with_its_disk_under_load() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(&["-replicas=2", "-takeover-after=1s", "-repair-after=1s"]);
     for node in cluster.nodes.iter() {
         node.create_channel("backlog", "c");
@@ -143,9 +137,6 @@ fn node_after_node_may_die_with_its_disk_under_load() {
 /// The story of docs/tutorial.md, "Survive the loss of a node".
 #[test]
 fn a_message_survives_its_node_and_comes_to_whoever_asks_first() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
     wait_for_replicas(&cluster.nodes[0], "orders");
     cluster.nodes[0].post_ok("/pub?topic=orders", b"still here");
@@ -160,9 +151,6 @@ fn a_message_survives_its_node_and_comes_to_whoever_asks_first() {
 
 #[test]
 fn new_channels_share_a_chapter_and_get_only_later_messages_from_its_replica() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
     wait_for_replicas(&cluster.nodes[0], "first");
     for number in 0..5 {
@@ -181,9 +169,6 @@ fn new_channels_share_a_chapter_and_get_only_later_messages_from_its_replica() {
 
 #[test]
 fn no_message_waits_for_an_nsqlookupd_in_a_failover() {
-    if is_reference() {
-        return;
-    }
     let hangs = FakeLookupd::start();
     let flags = [&hangs.flag(), "-http-client-request-timeout=1h"];
     let mut cluster = Cluster::with(2, &[FLAGS, flags].concat());
@@ -206,9 +191,6 @@ fn no_message_waits_for_an_nsqlookupd_in_a_failover() {
 
 #[test]
 fn an_operator_has_the_messages_of_a_dead_node_served_at_once() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(&["-replicas=2", "-takeover-after=1h"]);
     let node = cluster.nodes[0].get("/replicas").json()["node"].as_str().unwrap().to_owned();
     cluster.nodes[0].post_ok("/mpub?topic=t", b"1\n2\n3");
@@ -229,9 +211,6 @@ fn an_operator_has_the_messages_of_a_dead_node_served_at_once() {
 
 #[test]
 fn what_was_finished_does_not_come_again() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(&FLAGS);
     let finished = Vec::from_iter((0..500).map(|i| format!("m{i}\n")));
     cluster.nodes[0].post_ok("/mpub?topic=t", (finished.concat() + "unfinished").as_bytes());
@@ -261,9 +240,6 @@ fn what_was_finished_does_not_come_again() {
 
 #[test]
 fn a_node_that_restarts_delivers_its_messages_itself_and_once() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(&["-replicas=2", "-takeover-after=1h"]);
     let bodies: Vec<String> = (0..100).map(|i| format!("m{i}")).collect();
     cluster.nodes[0].post_ok("/mpub?topic=t", bodies.join("\n").as_bytes());
@@ -275,9 +251,6 @@ fn a_node_that_restarts_delivers_its_messages_itself_and_once() {
 
 #[test]
 fn a_node_that_stops_hands_its_messages_over() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(&["-replicas=2", "-takeover-after=1h"]);
     for topic in ["done1", "done2", "done3", "done4"] {
         cluster.nodes[0].create_channel(topic, "c");
@@ -303,9 +276,6 @@ fn a_node_that_stops_hands_its_messages_over() {
 
 #[test]
 fn messages_that_only_an_ephemeral_channel_had_are_gone_once_it_has_read_them() {
-    if is_reference() {
-        return;
-    }
     let cluster = cluster(&FLAGS);
     let node = &cluster.nodes[0];
     wait_for_replicas(node, "tailed");
@@ -325,9 +295,6 @@ fn messages_that_only_an_ephemeral_channel_had_are_gone_once_it_has_read_them() 
 
 #[test]
 fn too_few_nodes_are_a_clean_refusal_if_the_operator_wants_it() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&["-replicas=2", "-min-replicas=2"]);
     node.create_channel("t", "c");
     let refused = node.post("/pub?topic=t", b"x");
@@ -349,9 +316,6 @@ fn too_few_nodes_are_a_clean_refusal_if_the_operator_wants_it() {
 
 #[test]
 fn a_topic_gets_replicas_when_an_operator_asks_any_node() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(3, &["-takeover-after=1s"]);
     for node in cluster.nodes.iter() {
         node.create_channel("t", "c");
@@ -375,9 +339,6 @@ fn a_topic_gets_replicas_when_an_operator_asks_any_node() {
 
 #[test]
 fn a_policy_gives_topics_replicas_and_a_request_wins_over_it() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(3, &["-takeover-after=1s"]);
     let text = b"[[policy]]\ntopic = \"t*\"\nreplicas = 2\n";
     let put = crate::support::request(&cluster.nodes[2].http(), "PUT", "/config/policy", &[], text);
@@ -401,9 +362,6 @@ fn a_policy_gives_topics_replicas_and_a_request_wins_over_it() {
 
 #[test]
 fn replicas_are_kept_in_a_cluster_with_a_key_too() {
-    if is_reference() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("gossip.toml");
     let entry = format!("[[key]]\nid = 1\nkey = \"{}\"\nuse = true\n", "01".repeat(32));

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::{
     AuthServer, Certificates, Frame, GATEWAY_PORTS, Nsqd, Port, RawClient, connect, eventually,
-    eventually_ok, gateway_address, is_reference, refusal, request, socket_folder,
+    eventually_ok, gateway_address, refusal, request, socket_folder,
 };
 
 fn asks(address: &str) -> String {
@@ -100,11 +100,9 @@ fn any_auth_server_that_answers_is_enough_and_those_that_fail_are_named_once() {
     assert!(counts.iter().all(|&count| count > 0), "the first one is any of them: {counts:?}");
     let tries = broken.asked().len();
     assert!((1..60).contains(&tries), "it is not always first, nor never: {tries}");
-    if !is_reference() {
-        let log = node.log();
-        assert_eq!(log.matches("WARNING: auth server failed").count(), 2, "{log}");
-        assert!(!log.contains("secret="), "{log}");
-    }
+    let log = node.log();
+    assert_eq!(log.matches("WARNING: auth server failed").count(), 2, "{log}");
+    assert!(!log.contains("secret="), "{log}");
 }
 
 #[test]
@@ -146,9 +144,6 @@ fn an_auth_server_that_hangs_is_given_up_for_the_next() {
 
 #[test]
 fn a_stopping_node_waits_for_no_auth_server() {
-    if is_reference() {
-        return;
-    }
     let (_hold, held) = mpsc::channel::<()>();
     let held = Mutex::new(held);
     let hanging = AuthServer::start(move |_| {
@@ -180,10 +175,8 @@ fn an_auth_server_over_https_must_be_vouched_for_and_keeps_the_query_of_its_addr
     let address = format!("https://127.0.0.1:{}/who?key=1", https.port());
     let node = Nsqd::start(&[&asks(&address), &authority]);
     known(&node, "two");
-    if !is_reference() {
-        let want = "/who?key=1&common_name=&remote_ip=127.0.0.1&secret=two&tls=false";
-        assert_eq!(https.paths().last().map(String::as_str), Some(want));
-    }
+    let want = "/who?key=1&common_name=&remote_ip=127.0.0.1&secret=two&tls=false";
+    assert_eq!(https.paths().last().map(String::as_str), Some(want));
 
     let node = Nsqd::start(&[&asks(&address)]);
     let mut client = node.client();
@@ -274,9 +267,6 @@ fn no_auth_server_is_asked_for_each_of_many_publishes_of_many_topics() {
 
 #[test]
 fn a_stranger_does_not_learn_that_a_node_drains() {
-    if is_reference() {
-        return;
-    }
     let server = AuthServer::start(|_| (200, AuthServer::everything(3_600)));
     let node = Nsqd::start(&[&asks(&server.address())]);
     node.post_ok("/drain", b"");
@@ -287,9 +277,6 @@ fn a_stranger_does_not_learn_that_a_node_drains() {
 
 #[test]
 fn the_auth_file_lets_clients_in_and_a_change_counts_while_they_are_connected() {
-    if is_reference() {
-        return;
-    }
     let file = AuthFile::new(&(entry("alice", "^a") + &entry("bob", "^b")));
     let node = Nsqd::start(&[&file.flag()]);
     let mut alice = node.client();
@@ -333,9 +320,6 @@ fn the_auth_file_lets_clients_in_and_a_change_counts_while_they_are_connected() 
 
 #[test]
 fn the_file_is_asked_before_the_servers() {
-    if is_reference() {
-        return;
-    }
     let server = AuthServer::start(|_| (200, AuthServer::topics("^server$", 3_600)));
     let file = AuthFile::new(&entry("alice", "^file$"));
     let node = Nsqd::start(&[&file.flag(), &asks(&server.address())]);
@@ -356,9 +340,6 @@ fn the_file_is_asked_before_the_servers() {
 
 #[test]
 fn a_node_that_could_not_let_anybody_in_does_not_start_and_says_why() {
-    if is_reference() {
-        return;
-    }
     let file = AuthFile::new("[[client]]\nsecret = \"s3cret\"\nsecrets = 1\n");
     let line = refusal(&[&file.flag()]);
     assert!(line.contains("--auth-file") && line.contains("auth.toml"), "{line}");
@@ -375,9 +356,6 @@ fn a_node_that_could_not_let_anybody_in_does_not_start_and_says_why() {
 
 #[test]
 fn a_removed_secret_ends_its_subscriptions_and_no_others() {
-    if is_reference() {
-        return;
-    }
     let file = AuthFile::new(&(entry("alice", ".*") + &entry("bob", ".*")));
     let node = Nsqd::start(&[&file.flag(), GATEWAY_PORTS[0]]);
     let subscribed = |address: &str, secret| {
@@ -400,9 +378,6 @@ fn a_removed_secret_ends_its_subscriptions_and_no_others() {
 
 #[test]
 fn a_take_that_waits_gets_no_message_once_its_secret_is_removed() {
-    if is_reference() {
-        return;
-    }
     let others = entry("bob", ".*") + "[everyone]\nhttp = ['read', 'publish']\n";
     let file = AuthFile::new(&(entry("alice", ".*") + &others));
     let node = Nsqd::start(&[&file.flag(), "-http-auth"]);
@@ -423,9 +398,6 @@ fn a_take_that_waits_gets_no_message_once_its_secret_is_removed() {
 
 #[test]
 fn a_client_that_has_not_authenticated_gets_little_memory_and_time() {
-    if is_reference() {
-        return;
-    }
     let file = AuthFile::new(&entry("alice", ".*"));
     let node = Nsqd::start(&[&file.flag(), "-http-auth"]);
     let mut alice = known(&node, "alice");

@@ -7,8 +7,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use rustls::version::TLS13;
 
 use crate::support::{
-    Certificates, Nsqd, command_of, connect, eventually, get, is_reference, post, request_over,
-    run_to_exit,
+    Certificates, Nsqd, command_of, connect, eventually, get, post, request_over, run_to_exit,
 };
 
 /// A lifetime in days, and how many of them have passed.
@@ -79,9 +78,6 @@ fn admits(node: &Nsqd, files: &Certificates) -> bool {
 
 #[test]
 fn the_end_of_a_certificate_or_its_ca_is_reported_in_time_and_not_before() {
-    if is_reference() {
-        return;
-    }
     for (certificate, ca, trouble) in [
         (Life { days: 365, age: 343 }, YOUNG, None),
         (Life { days: 30, age: 23 }, YOUNG, None),
@@ -129,9 +125,6 @@ fn the_check_fails_on_an_expired_certificate_and_on_an_empty_file() {
 
 #[test]
 fn a_certificate_of_a_new_ca_waits_until_the_ca_file_has_that() {
-    if is_reference() {
-        return;
-    }
     let [old, new] = [(); 2].map(|()| Certificates::new());
     let ca = old.flag("tls-root-ca-file", "ca.pem");
     let node = requiring_tls(&old, &[&ca, "-tls-client-auth-policy=require-verify"]);
@@ -151,9 +144,6 @@ fn a_certificate_of_a_new_ca_waits_until_the_ca_file_has_that() {
 
 #[test]
 fn the_lookup_port_answers_only_lookups_and_probes_without_tls() {
-    if is_reference() {
-        return;
-    }
     let files = Certificates::new();
     let node = requiring_tls(&files, &[]);
     eventually("it takes a change over TLS", || admits(&node, &files));

@@ -11,8 +11,7 @@ use grapevine_client::{Consumer, Options, Producer, Subscription};
 use grapevine_protocol::{ChannelName, TopicName};
 
 use crate::support::{
-    Cluster, Nsqd, command_of, eventually, eventually_ok, is_reference, policy, repeat_during,
-    run_to_exit,
+    Cluster, Nsqd, command_of, eventually, eventually_ok, policy, repeat_during, run_to_exit,
 };
 
 const NODES: usize = 5;
@@ -50,9 +49,6 @@ fn status(http: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_nodes_change_their_key_under_load_and_lose_no_member_and_no_message() {
-    if is_reference() {
-        return;
-    }
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("keys.toml");
     write(&file, &entry(1, "use"));
@@ -175,9 +171,6 @@ fn has_stored(folder: &Path, text: &str) -> bool {
 
 #[test]
 fn clients_of_a_home_notice_nothing_while_keys_are_added_rotated_and_removed() {
-    if is_reference() {
-        return;
-    }
     let open = "unsealed = true\n".to_owned();
     let ordered = Ordered::start(&(open.clone() + &entry(1, "accept")));
     let nodes = &ordered.cluster.nodes;
@@ -219,9 +212,6 @@ fn clients_of_a_home_notice_nothing_while_keys_are_added_rotated_and_removed() {
 
 #[test]
 fn a_node_whose_key_is_removed_gets_no_new_message_and_is_out_of_reach() {
-    if is_reference() {
-        return;
-    }
     let ordered = Ordered::start(&entry(1, "use"));
     let nodes = &ordered.cluster.nodes;
     let _consumer = nodes[2].consumer("t", "c", 0);

@@ -4,9 +4,7 @@ use std::os::unix::fs::symlink;
 
 use tempfile::TempDir;
 
-use crate::support::{
-    Nsqd, RawClient, Stock, command, eventually, eventually_ok, is_reference, policy, request,
-};
+use crate::support::{Nsqd, RawClient, Stock, command, eventually, eventually_ok, policy, request};
 
 /// The bodies, keys and deduplication ids of all messages contain this.
 const PRIVATE: &str = "xyzzy";
@@ -99,9 +97,6 @@ fn documented_paths() -> Vec<&'static str> {
 
 #[test]
 fn the_role_read_sees_no_part_of_a_message() {
-    if is_reference() {
-        return;
-    }
     let bench = Bench::start();
     let address = bench.node.http();
     let pages = PAGES_WITH_KEYS.map(|page| format!("/admin{}", page.trim_end_matches('/')));
@@ -124,9 +119,6 @@ fn the_role_read_sees_no_part_of_a_message() {
 
 #[test]
 fn an_nsqadmin_with_a_secret_of_its_own_shows_keys_only_to_its_admins() {
-    if is_reference() {
-        return;
-    }
     let bench = Bench::start();
     let program = bench.folder.path().join("nsqadmin");
     symlink(env!("CARGO_BIN_EXE_grapevine"), &program).expect("a link");

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::support::{Cluster, Nsqd, Response, eventually, is_reference, request};
+use crate::support::{Cluster, Nsqd, Response, eventually, request};
 
 /// The header that a browser sends with a form.
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
@@ -32,10 +32,7 @@ struct Bench {
 
 impl Bench {
     #[track_caller]
-    fn start() -> Option<Self> {
-        if is_reference() {
-            return None;
-        }
+    fn start() -> Self {
         let folder = tempfile::tempdir().expect("temporary folder");
         let file = folder.path().join("auth.toml");
         std::fs::write(&file, CLIENTS).expect("a file");
@@ -47,7 +44,7 @@ impl Bench {
             }
         }
         bench.cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 1, 2]);
-        Some(bench)
+        bench
     }
 
     /// Sends a request to a node, as a program with this secret.
@@ -92,7 +89,7 @@ fn send(node: &Nsqd, method: &str, path: &str, headers: &[&str], body: &str) -> 
 
 #[test]
 fn a_role_holds_on_every_node_and_port() {
-    let Some(bench) = Bench::start() else { return };
+    let bench = Bench::start();
     for node in &bench.cluster.nodes {
         for address in [node.http(), node.lookup_http()] {
             let status = |method: &str, path: &str, secret: &str| {
@@ -115,7 +112,7 @@ fn a_role_holds_on_every_node_and_port() {
 
 #[test]
 fn an_admin_changes_all_nodes_from_one_and_each_says_who_it_was() {
-    let Some(bench) = Bench::start() else { return };
+    let bench = Bench::start();
     let node = &bench.cluster.nodes[0];
     let ask = |method, path, headers: &[&str], body| send(node, method, path, headers, body);
 
@@ -162,7 +159,7 @@ fn an_admin_changes_all_nodes_from_one_and_each_says_who_it_was() {
 
 #[test]
 fn who_guesses_secrets_has_to_wait() {
-    let Some(bench) = Bench::start() else { return };
+    let bench = Bench::start();
     let node = &bench.cluster.nodes[0];
     let guess = || send(node, "POST", "/admin/login", &[FORM, PAGE], "secret=guess");
     eventually("guesses are refused unseen", || guess().status == 429);
@@ -174,7 +171,7 @@ fn who_guesses_secrets_has_to_wait() {
 
 #[test]
 fn tools_read_their_secret_from_a_file_or_the_environment() {
-    let Some(bench) = Bench::start() else { return };
+    let bench = Bench::start();
     let file = bench.folder.path().join("secret");
     std::fs::write(&file, "reader's\n").expect("a file");
     let asked = format!("-nsqd-http-address={}", bench.cluster.nodes[0].http());

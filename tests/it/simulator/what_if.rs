@@ -6,7 +6,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, Nsqd, Outcome, assert_says, command_of, is_reference, run_to_exit, set_policy, tool,
+    Cluster, Nsqd, Outcome, assert_says, command_of, run_to_exit, set_policy, tool,
 };
 
 #[track_caller]
@@ -27,9 +27,6 @@ fn loss_of(lost: &Nsqd, asked: &Nsqd) -> Value {
 
 #[test]
 fn a_backlog_is_lost_with_its_node_until_it_has_replicas() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::of(2);
     let [full, empty] = &cluster.nodes[..] else { panic!("two nodes") };
     full.create_channel("orders", "billing");
@@ -51,9 +48,6 @@ fn a_backlog_is_lost_with_its_node_until_it_has_replicas() {
 
 #[test]
 fn a_topic_between_two_bursts_gets_its_average_rate() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.create_channel("orders", "billing");
     node.post_ok("/mpub?topic=orders", "x\n".repeat(100).as_bytes());
@@ -62,9 +56,6 @@ fn a_topic_between_two_bursts_gets_its_average_rate() {
 
 #[test]
 fn the_role_read_is_enough_and_the_durability_is_that_of_the_node() {
-    if is_reference() {
-        return;
-    }
     let file = tempfile::NamedTempFile::new().unwrap();
     let admin = "[[client]]\nsecret = \"s\"\nhttp = [\"admin\"]\n";
     std::fs::write(&file, format!("[everyone]\nhttp = [\"read\"]\n{admin}")).unwrap();

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use crate::replication::replicas::{take_all_of_channel, wait_for_replicas};
 use crate::support::{
-    Cluster, Frame, Nsqd, Trouble, assert_says, command_of, eventually, is_reference, post,
-    repeat_during, request, run_to_exit, tool,
+    Cluster, Frame, Nsqd, Trouble, assert_says, command_of, eventually, post, repeat_during,
+    request, run_to_exit, tool,
 };
 
 const SMALL_FILES: &str = "-max-bytes-per-file=4096";
@@ -90,9 +90,6 @@ fn backup_folders(node: &Nsqd) -> Vec<String> {
 }
 
 fn backups_made_node_by_node_restore_all(flags: &[&str]) {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(flags);
     let nodes = &mut cluster.nodes;
     let bodies = Vec::from_iter(nodes.iter().flat_map(|node| publish(node, &node.http(), 100)));
@@ -119,9 +116,6 @@ fn backups_made_node_by_node_restore_all_with_drain_on_stop_and_replicas() {
 /// Consumers hold every twentieth message and finish the others. So files are removed, and held
 /// messages are compacted.
 fn a_backup_under_load_has_every_unfinished_message(flags: &[&str]) {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(flags);
     let nodes = &cluster.nodes;
     let held = Mutex::new(Vec::new());
@@ -169,9 +163,6 @@ fn a_backup_under_load_has_the_replicated_messages() {
 
 #[test]
 fn a_backup_brings_back_no_part_of_a_topic_that_is_deleted_meanwhile() {
-    if is_reference() {
-        return;
-    }
     let nodes = [Nsqd::start(&["-durability=memory"])];
     let create_and_delete = || {
         for _ in 0..50 {
@@ -189,9 +180,6 @@ fn a_backup_brings_back_no_part_of_a_topic_that_is_deleted_meanwhile() {
 
 #[test]
 fn one_backup_delivers_its_messages_and_replicas_also_after_forget_after() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(2, &[&REPLICAS[..], &["-min-replicas=2"]].concat());
     let mut bodies = Vec::new();
     for node in &cluster.nodes {
@@ -218,9 +206,6 @@ fn one_backup_delivers_its_messages_and_replicas_also_after_forget_after() {
 
 #[test]
 fn one_node_is_restored_into_a_running_cluster() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = cluster(&REPLICAS);
     let nodes = &mut cluster.nodes;
     let mut bodies = publish(&nodes[1], "before", 100);
@@ -233,9 +218,6 @@ fn one_node_is_restored_into_a_running_cluster() {
 
 #[test]
 fn a_backup_stays_as_it_is_while_its_node_goes_on() {
-    if is_reference() {
-        return;
-    }
     let mut nodes = [Nsqd::start(&[SMALL_FILES])];
     let node = &mut nodes[0];
     node.create_channel("t", "c");
@@ -257,9 +239,6 @@ fn a_backup_stays_as_it_is_while_its_node_goes_on() {
 
 #[test]
 fn a_full_disk_gets_a_clear_error_and_keeps_only_the_last_backup() {
-    if is_reference() {
-        return;
-    }
     let full = Trouble::new("DISK_FULL");
     let node = full.node();
     publish(&node, "before", 10);
@@ -278,9 +257,6 @@ fn a_full_disk_gets_a_clear_error_and_keeps_only_the_last_backup() {
 
 #[test]
 fn a_slow_backup_holds_up_no_publisher_and_a_crash_leaves_nothing_of_it() {
-    if is_reference() {
-        return;
-    }
     let slow = Trouble::new("HANGS=\"backup.new.tmp\"");
     let mut node = slow.node();
     publish(&node, "before", 10);
@@ -308,9 +284,6 @@ fn a_slow_backup_holds_up_no_publisher_and_a_crash_leaves_nothing_of_it() {
 
 #[test]
 fn a_node_that_is_down_fails_the_command_but_not_the_other_backups() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(2);
     let [up, down] = &mut cluster.nodes[..] else { panic!("two nodes") };
     down.kill();

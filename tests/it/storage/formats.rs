@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::support::{Nsqd, command_of, eventually, is_reference, run_to_exit};
+use crate::support::{Nsqd, command_of, eventually, run_to_exit};
 
 /// A node on a copy of the stored data path `name`, not started yet.
 fn prepare(name: &str, flags: &[&str]) -> Nsqd {
@@ -82,9 +82,6 @@ fn has(node: &Nsqd, topic: &str, channel: &str, bodies: impl Iterator<Item = Str
 
 #[test]
 fn the_first_builds_data_is_opened_whole() {
-    if is_reference() {
-        return;
-    }
     let node = open("format-1");
     let numbers =
         |topic: &'static str, count| (0..count).map(move |number| format!("{topic}-{number:06}"));
@@ -104,9 +101,6 @@ fn the_first_builds_data_is_opened_whole() {
 
 #[test]
 fn changes_beside_a_checkpoint_are_read_after_a_kill() {
-    if is_reference() {
-        return;
-    }
     let mut node = open("changes");
     let numbers = || (0..960).filter(|&number| number != 950).map(|number| number.to_string());
     // The messages were deferred for an hour. The clock decides whether they still are.
@@ -122,9 +116,6 @@ fn changes_beside_a_checkpoint_are_read_after_a_kill() {
 
 #[test]
 fn a_moved_message_is_found_half_converted_and_after_the_way_back() {
-    if is_reference() {
-        return;
-    }
     let mut node = open("side-log");
     wait_for(&node, 1);
     // A crash has come after the journal was written, and before the old files were removed.
@@ -142,9 +133,6 @@ fn a_moved_message_is_found_half_converted_and_after_the_way_back() {
 
 #[test]
 fn replicas_of_format_1_are_delivered_by_their_writer_and_by_their_replica() {
-    if is_reference() {
-        return;
-    }
     for name in ["copies/writer", "copies/keeper"] {
         let mut node = prepare(name, &["-replicas=2", "-takeover-after=1s", "-init-grace=1s"]);
         node.launch();
@@ -167,9 +155,6 @@ fn replicas_of_format_1_are_delivered_by_their_writer_and_by_their_replica() {
 
 #[test]
 fn a_later_format_is_refused_by_its_number() {
-    if is_reference() {
-        return;
-    }
     let node = prepare("side-log", &[]);
     std::fs::write(node.data_path().join("format"), "5\n").expect("a file");
     let outcome = run_to_exit(node.command());
@@ -179,9 +164,6 @@ fn a_later_format_is_refused_by_its_number() {
 
 #[test]
 fn the_settings_of_be36da0_stay_in_force_and_what_has_ended_is_dropped() {
-    if is_reference() {
-        return;
-    }
     let mut node = prepare("settings", &["-forget-after=1s"]);
     node.launch();
     let path = node.data_path();

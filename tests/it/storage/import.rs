@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use crate::support::nsqd_files::{
     QueueMessage, write_data, write_meta, write_metadata, write_queue,
 };
-use crate::support::{Deadline, Frame, Nsqd, eventually, get, is_reference, put_pipe, run_to_exit};
+use crate::support::{Deadline, Frame, Nsqd, eventually, get, put_pipe, run_to_exit};
 
 /// An id that nsqd gives in 2026. Grapevine's own ids stay below it for years.
 const NSQD_ID: u64 = 0x18a2_e4b1_0000_0000;
@@ -32,9 +32,6 @@ fn files(dir: &Path) -> Vec<String> {
 
 #[test]
 fn a_data_path_of_nsqd_is_imported_with_its_messages_attempts_ids_and_pauses() {
-    if is_reference() {
-        return; // nsqd gives the messages of a topic to its channels in any order
-    }
     let mut node = Nsqd::prepare(&[]);
     let dir = node.data_path();
     write_metadata(
@@ -125,25 +122,16 @@ fn a_broken_nsqd_dat_is_one_fatal_line_and_nothing_is_touched() {
     assert_eq!(outcome.code, Some(1));
     let fatal: Vec<&str> = outcome.stderr.lines().filter(|line| line.contains("FATAL")).collect();
     assert_eq!(fatal.len(), 1, "{}", outcome.stderr);
-    if !is_reference() {
-        assert!(fatal[0].contains("failed to import the data path of nsqd: "), "{}", fatal[0]);
-        assert!(
-            fatal[0].contains("nsqd.dat: key must be a string at line 1 column 2"),
-            "{fatal:?}"
-        );
-        let left = ["nsqd.dat", "t.diskqueue.000000.dat", "t.diskqueue.meta.dat"];
-        let old: Vec<String> =
-            files(&dir).into_iter().filter(|name| name.ends_with(".dat")).collect();
-        assert_eq!(old, left);
-        assert!(!dir.join("importing").exists() && !dir.join("topics").exists());
-    }
+    assert!(fatal[0].contains("failed to import the data path of nsqd: "), "{}", fatal[0]);
+    assert!(fatal[0].contains("nsqd.dat: key must be a string at line 1 column 2"), "{fatal:?}");
+    let left = ["nsqd.dat", "t.diskqueue.000000.dat", "t.diskqueue.meta.dat"];
+    let old: Vec<String> = files(&dir).into_iter().filter(|name| name.ends_with(".dat")).collect();
+    assert_eq!(old, left);
+    assert!(!dir.join("importing").exists() && !dir.join("topics").exists());
 }
 
 #[test]
 fn a_damaged_file_costs_its_rest_is_reported_and_kept() {
-    if is_reference() {
-        return; // nsqd loses the rest for good
-    }
     let mut node = Nsqd::prepare(&[]);
     let dir = node.data_path();
     write_metadata(&dir, r#"{"name":"t","channels":[{"name":"c"}]}"#);
@@ -203,9 +191,6 @@ fn kill_when(node: &mut Nsqd, is_time: impl Fn(&Path) -> bool) -> bool {
 
 #[test]
 fn killed_in_the_middle_of_an_import_nothing_is_lost_and_nothing_comes_twice() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::prepare(&[]);
     write_many_topics(&node.data_path());
     let topics = |dir: &Path, below: &str| {
@@ -239,9 +224,6 @@ fn killed_in_the_middle_of_an_import_nothing_is_lost_and_nothing_comes_twice() {
 #[test]
 fn a_long_import_answers_probes_and_goes_on_after_a_stop() {
     const EACH: u64 = 50;
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::prepare(&[]);
     let dir = node.data_path();
     let topics: Vec<String> = (0..TOPICS).map(|n| format!(r#"{{"name":"t{n}"}}"#)).collect();
@@ -290,9 +272,6 @@ fn a_long_import_answers_probes_and_goes_on_after_a_stop() {
 
 #[test]
 fn rolling_back_is_moving_the_old_files_back() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::prepare(&[]);
     let dir = node.data_path();
     write_metadata(&dir, r#"{"name":"t","channels":[{"name":"c"}]}"#);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Cluster, Frame, Nsqd, Trouble, command, eventually, is_reference};
+use crate::support::{Cluster, Frame, Nsqd, Trouble, command, eventually};
 
 /// A node that gave up its work for its disk would hide what these tests are about.
 const NO_FAILOVER: &str = "-takeover-after=1h";
@@ -30,9 +30,6 @@ fn has_hanging_sync(node: &Nsqd, topic: &str, file: &str) -> bool {
 
 #[test]
 fn with_machine_no_publish_waits_for_a_sync_not_even_the_first_of_a_chapter() {
-    if is_reference() {
-        return;
-    }
     let disk = Trouble::new("ALL_SYNCS_HANG");
     let cluster = three_nodes(&disk, &["-safety=machine", NO_FAILOVER]);
     let writer = &cluster.nodes[0];
@@ -63,9 +60,6 @@ fn with_machine_no_publish_waits_for_a_sync_not_even_the_first_of_a_chapter() {
 
 #[test]
 fn with_fsync_a_connection_syncs_all_its_topics_at_once_and_reads_on() {
-    if is_reference() {
-        return;
-    }
     let disk = Trouble::new("ALL_SYNCS_HANG");
     let node = disk.node_with(&["-durability=fsync"]);
     let mut publisher = node.client();
@@ -99,9 +93,6 @@ fn with_fsync_a_connection_syncs_all_its_topics_at_once_and_reads_on() {
 
 #[test]
 fn publishers_go_on_while_a_consumer_that_catches_up_waits_for_the_disk() {
-    if is_reference() {
-        return;
-    }
     let disk = Trouble::new("READS_HANG");
     let mut node = disk.node();
     node.create_channel("t", "c");
@@ -118,9 +109,6 @@ fn publishers_go_on_while_a_consumer_that_catches_up_waits_for_the_disk() {
 
 #[test]
 fn the_messages_of_a_crashed_node_fail_over_without_the_wait_for_a_silent_one() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::with(3, &["-safety=machine", NO_FAILOVER]);
     cluster.nodes[0].create_channel("t", "c");
     cluster.nodes[0].post_ok("/pub?topic=t", b"survives");
@@ -132,9 +120,6 @@ fn the_messages_of_a_crashed_node_fail_over_without_the_wait_for_a_silent_one() 
 
 #[test]
 fn a_large_table_of_settings_stores_only_its_changes_and_they_survive_a_crash() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::prepare(&[]);
     let path = node.data_path();
     let read = |name| std::fs::read_to_string(path.join(name)).unwrap_or_default();
@@ -163,9 +148,6 @@ fn a_large_table_of_settings_stores_only_its_changes_and_they_survive_a_crash() 
 
 #[test]
 fn a_factor_goes_with_its_topic_at_all_nodes() {
-    if is_reference() {
-        return;
-    }
     let cluster = Cluster::with(2, &[]);
     for delete in ["/cluster/delete?topic=t", "/topic/delete?topic=t"] {
         cluster.nodes[0].create_channel("t", "c");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use grapevine_storage::{DirDisk, Journal, LogId};
 use rustix::process::Signal;
 
-use crate::support::{Frame, Nsqd, eventually, is_reference, kill_while_publishing};
+use crate::support::{Frame, Nsqd, eventually, kill_while_publishing};
 
 #[test]
 fn a_clean_stop_keeps_what_was_in_flight_with_its_attempts() {
@@ -47,9 +47,6 @@ fn a_clean_stop_forgets_nothing_that_was_finished() {
 
 #[test]
 fn a_deferred_message_keeps_its_time_over_a_clean_stop() {
-    if is_reference() {
-        return; // nsqd drops the delay and delivers at once
-    }
     let mut node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     let start = Instant::now();
@@ -105,9 +102,6 @@ fn topics_and_channels_are_there_after_a_kill_right_after_their_making() {
 
 #[test]
 fn every_acknowledged_message_is_there_after_twenty_kills_in_the_middle_of_publishing() {
-    if is_reference() {
-        return; // nsqd loses what it holds in memory
-    }
     let mut node = Nsqd::start(&["-max-bytes-per-file=65536"]);
     node.create_channel("t", "c");
     let mut missing = BTreeSet::new();
@@ -131,9 +125,6 @@ fn every_acknowledged_message_is_there_after_twenty_kills_in_the_middle_of_publi
 
 #[test]
 fn messages_finished_well_before_a_kill_do_not_come_again() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     node.create_channel("t", "c");
     node.post_ok("/mpub?topic=t", b"1\n2\n3");
@@ -206,9 +197,6 @@ fn messages(range: std::ops::Range<u32>) -> BTreeSet<String> {
 
 #[test]
 fn a_damaged_record_costs_that_message_only_and_is_reported() {
-    if is_reference() {
-        return;
-    }
     let mut node = stopped_node_with_ten_messages();
     damage(&files_with_extension(&node.data_path(), "seg"), "message-5");
     node.launch();
@@ -222,9 +210,6 @@ fn a_damaged_record_costs_that_message_only_and_is_reported() {
 
 #[test]
 fn a_torn_tail_is_cut_off_and_nothing_else_is_lost() {
-    if is_reference() {
-        return;
-    }
     let mut node = stopped_node_with_ten_messages();
     let segments = files_with_extension(&node.data_path(), "seg");
     let last = segments.last().expect("a segment");
@@ -238,9 +223,6 @@ fn a_torn_tail_is_cut_off_and_nothing_else_is_lost() {
 
 #[test]
 fn a_damaged_checkpoint_brings_messages_again_rather_than_losing_any() {
-    if is_reference() {
-        return;
-    }
     let mut node = stopped_node_with_ten_messages();
     std::fs::write(node.data_path().join("topics/t.topic/journal"), b"this is no journal").unwrap();
     node.launch();
@@ -250,9 +232,6 @@ fn a_damaged_checkpoint_brings_messages_again_rather_than_losing_any() {
 
 #[test]
 fn strange_files_in_the_data_path_do_not_stop_a_node() {
-    if is_reference() {
-        return;
-    }
     let mut node = stopped_node_with_ten_messages();
     std::fs::write(node.data_path().join("README"), b"not ours").unwrap();
     std::fs::create_dir_all(node.data_path().join("topics/not a topic name.topic")).unwrap();
@@ -264,9 +243,6 @@ fn strange_files_in_the_data_path_do_not_stop_a_node() {
 
 #[test]
 fn a_node_whose_id_or_epoch_cannot_be_read_says_what_becomes_of_it() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     assert!(node.terminate().success());
     for (file, content) in [("node.id", "no id\n"), ("gossip.epoch", "")] {
@@ -286,9 +262,6 @@ fn a_node_whose_id_or_epoch_cannot_be_read_says_what_becomes_of_it() {
 
 #[test]
 fn killed_while_it_stops_a_node_keeps_what_was_in_memory() {
-    if is_reference() {
-        return; // nsqd always works like this, but does not have the flag
-    }
     let mut node = Nsqd::start(&["-durability=memory"]);
     for number in 0..100 {
         node.post_ok(&format!("/pub?topic=t{number}"), b"x");

@@ -5,8 +5,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, Nsqd, Trouble, command_of, eventually, is_reference, policy, request, run_to_exit,
-    set_policy,
+    Cluster, Nsqd, Trouble, command_of, eventually, policy, request, run_to_exit, set_policy,
 };
 
 const RETENTION: &str = "retention = '7d'";
@@ -78,9 +77,6 @@ fn assert_is_fetched(node: &mut Nsqd, file: &str, text: &str) {
 
 #[test]
 fn a_flipped_bit_in_the_policies_is_reported_and_repaired_without_another_node() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     set_policy(&node, RETENTION);
     stop(&mut node);
@@ -101,9 +97,6 @@ fn a_flipped_bit_in_the_policies_is_reported_and_repaired_without_another_node()
 
 #[test]
 fn destroyed_policies_are_fetched_before_the_node_serves_or_removes_anything() {
-    if is_reference() {
-        return;
-    }
     let rules = format!("{RETENTION}\n[[policy]]\ntopic = 'u'\nonce = '1m'\nscope = 'node'");
     let mut cluster = Cluster::of(2);
     let [healthy, damaged] = &mut cluster.nodes[..] else { unreachable!() };
@@ -121,9 +114,6 @@ fn destroyed_policies_are_fetched_before_the_node_serves_or_removes_anything() {
 
 #[test]
 fn a_node_that_cannot_fetch_its_policies_says_what_to_do_and_keeps_its_messages() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     set_policy(&node, RETENTION);
     retain_one(&node);
@@ -145,9 +135,6 @@ fn a_node_that_cannot_fetch_its_policies_says_what_to_do_and_keeps_its_messages(
 
 #[test]
 fn damage_does_not_make_an_old_policy_file_count_as_a_change() {
-    if is_reference() {
-        return;
-    }
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("policy.toml");
     fs::write(&file, policy("retention = '1h'")).unwrap();
@@ -165,9 +152,6 @@ fn damage_does_not_make_an_old_policy_file_count_as_a_change() {
 
 #[test]
 fn policies_that_an_older_build_has_written_count_after_the_next_upgrade() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     set_policy(&node, RETENTION);
     stop(&mut node);
@@ -187,9 +171,6 @@ fn policies_that_an_older_build_has_written_count_after_the_next_upgrade() {
 
 #[test]
 fn pauses_names_and_the_id_of_the_cluster_are_fetched_again() {
-    if is_reference() {
-        return;
-    }
     const ID: &str = "00000000000000aa\n";
     let mut cluster = Cluster::of(2);
     // A cluster draws its id only after a minute.
@@ -207,9 +188,6 @@ fn pauses_names_and_the_id_of_the_cluster_are_fetched_again() {
 
 #[test]
 fn the_settings_of_failovers_are_fetched_again_although_replication_is_inactive() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(2);
     let setting = "t c 17 00000000000000a1 true\n";
     for node in &mut cluster.nodes {
@@ -221,9 +199,6 @@ fn the_settings_of_failovers_are_fetched_again_although_replication_is_inactive(
 
 #[test]
 fn replication_factors_and_homes_are_fetched_again() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(2);
     let [healthy, damaged] = &mut cluster.nodes[..] else { unreachable!() };
     healthy.create_channel("orders", "c");
@@ -236,9 +211,6 @@ fn replication_factors_and_homes_are_fetched_again() {
 
 #[test]
 fn the_stopped_nodes_with_messages_are_fetched_again() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     let [_, damaged, stopped] = &mut cluster.nodes[..] else { unreachable!() };
     stopped.post_ok("/mpub?topic=t", b"a\nb\nc");
@@ -248,9 +220,6 @@ fn the_stopped_nodes_with_messages_are_fetched_again() {
 
 #[test]
 fn a_table_of_stopped_nodes_that_cannot_be_parsed_is_fetched_again() {
-    if is_reference() {
-        return;
-    }
     let mut cluster = Cluster::of(3);
     let [_, damaged, stopped] = &mut cluster.nodes[..] else { unreachable!() };
     stopped.post_ok("/mpub?topic=t", b"a\nb\nc");
@@ -266,9 +235,6 @@ fn a_table_of_stopped_nodes_that_cannot_be_parsed_is_fetched_again() {
 
 #[test]
 fn a_drain_that_began_on_a_full_disk_is_saved_once_there_is_space() {
-    if is_reference() {
-        return;
-    }
     let disk = Trouble::new("DISK_FULL");
     let mut node = disk.node();
     disk.begin();
@@ -288,9 +254,6 @@ fn a_drain_that_began_on_a_full_disk_is_saved_once_there_is_space() {
 
 #[test]
 fn a_drain_that_began_and_ended_on_a_full_disk_does_not_come_back() {
-    if is_reference() {
-        return;
-    }
     let disk = Trouble::new("DISK_FULL");
     let mut node = disk.node();
     disk.begin();
@@ -303,9 +266,6 @@ fn a_drain_that_began_and_ended_on_a_full_disk_does_not_come_back() {
 
 #[test]
 fn a_step_of_the_clock_is_saved_once_the_disk_works_again() {
-    if is_reference() {
-        return;
-    }
     let clock = Trouble::new("CLOCK_AHEAD=7200");
     let node = clock.node();
     // No file can take the place of a folder.

@@ -1,7 +1,7 @@
 //! Helpers for the tests: server processes, raw clients, a tiny HTTP client, waiting.
 //!
-//! `GRAPEVINE_TEST_SERVER` replaces the program under test, for example by the path of a stock
-//! nsqd. So the helpers and the wire tests can be checked against the reference.
+//! `GRAPEVINE_TEST_SERVER` replaces the command that starts a node, so that a measurement can use a
+//! release build.
 
 mod auth_server;
 mod certificates;
@@ -31,9 +31,7 @@ pub(crate) use gateway::{GATEWAY_PORTS, gateway_address};
 pub(crate) use http::{Response, connect, get, post, request, request_over};
 pub(crate) use load::kill_while_publishing;
 pub(crate) use lookupd::{FakeLookupd, Manner};
-pub(crate) use node::{
-    Nsqd, Outcome, command_of, is_reference, refusal, run_to_exit, server_command,
-};
+pub(crate) use node::{Nsqd, Outcome, command_of, refusal, run_to_exit, server_command};
 pub(crate) use ports::{FixedPorts, Port};
 pub(crate) use running::Running;
 pub(crate) use stock::{Stock, stock_program};

@@ -34,11 +34,6 @@ pub(super) fn freeze(child: &Child) {
     });
 }
 
-/// Whether `GRAPEVINE_TEST_SERVER` replaces grapevine by another program.
-pub(crate) fn is_reference() -> bool {
-    std::env::var_os("GRAPEVINE_TEST_SERVER").is_some()
-}
-
 /// The command that starts a server; see [`command_of`].
 pub(crate) fn server_command() -> Command {
     let words: Vec<String> = match std::env::var("GRAPEVINE_TEST_SERVER") {
@@ -190,7 +185,7 @@ impl Nsqd {
             .arg(format!("-http-address={}", self.http()))
             .arg("-broadcast-address=127.0.0.1")
             .arg(format!("-data-path={}", self.data_path().display()));
-        if !is_reference() && !self.has_nsqds_flags_only {
+        if !self.has_nsqds_flags_only {
             command
                 .arg(REPLICATION_TIMEOUT)
                 .arg(format!("-gossip-address={}", self.gossip()))

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::queue::{Entrance, Queue};
-use crate::support::{Frame, Nsqd, eventually, is_reference};
+use crate::support::{Frame, Nsqd, eventually};
 
 at_both_ports! {
     each_kind_of_failure_backs_off_and_the_delays_survive_a_rolling_restart
@@ -16,10 +16,10 @@ at_both_ports! {
     the_limits_hold_for_all_consumers_together
 }
 
-fn start(entrance: Entrance, settings: &str) -> Option<Queue> {
-    let queue = (!is_reference()).then(|| Queue::start(entrance, &[]))?;
+fn start(entrance: Entrance, settings: &str) -> Queue {
+    let queue = Queue::start(entrance, &[]);
     queue.set_policy(settings);
-    Some(queue)
+    queue
 }
 
 /// Publishes the numbers below `count`, at all nodes in turn.
@@ -36,7 +36,7 @@ fn dead_bodies(queue: &Queue) -> Vec<Value> {
 }
 
 fn each_kind_of_failure_backs_off_and_the_delays_survive_a_rolling_restart(entrance: Entrance) {
-    let Some(mut queue) = start(entrance, "backoff = ['1h']") else { return };
+    let mut queue = start(entrance, "backoff = ['1h']");
     let mut worker = queue.consumer(2);
     queue.publish(&["requeued", "lost"]);
     let [(id, ..), _] = [worker.message(), worker.message()];
@@ -92,24 +92,24 @@ fn only_the_crashing_job_dies(mut queue: Queue) {
 }
 
 fn a_job_that_crashes_its_worker_takes_no_others_with_it(entrance: Entrance) {
-    let Some(queue) = start(entrance, "max_attempts = 3") else { return };
+    let queue = start(entrance, "max_attempts = 3");
     only_the_crashing_job_dies(queue);
 }
 
 fn nor_does_it_at_a_home(entrance: Entrance) {
-    let Some(queue) = start(entrance, "max_attempts = 3\nmax_in_flight = 50") else { return };
+    let queue = start(entrance, "max_attempts = 3\nmax_in_flight = 50");
     only_the_crashing_job_dies(queue);
 }
 
 fn a_worker_with_one_job_makes_it_a_dead_letter_by_crashing(entrance: Entrance) {
-    let Some(queue) = start(entrance, "max_attempts = 1") else { return };
+    let queue = start(entrance, "max_attempts = 1");
     queue.publish(&["poison"]);
     queue.consumer(1).message();
     eventually("it is a dead letter", || dead_bodies(&queue) == ["poison"]);
 }
 
 fn the_limits_hold_for_all_consumers_together(entrance: Entrance) {
-    let Some(queue) = start(entrance, "max_in_flight = 4\nmax_rate = '10/s'") else { return };
+    let queue = start(entrance, "max_in_flight = 4\nmax_rate = '10/s'");
     publish_everywhere(&queue, 9);
     let start = Instant::now();
     let mut first = queue.consumer(3);

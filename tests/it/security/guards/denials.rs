@@ -1,7 +1,7 @@
 //! How commands get their CA, certificate and secret, and what they say if one is missing or wrong.
 
 use super::cluster::{Files, GatewayPorts, Node, SECRET_PREFIX, grapevine, output_of};
-use crate::support::{Nsqd, Running, eventually, eventually_ok, is_reference};
+use crate::support::{Nsqd, Running, eventually, eventually_ok};
 
 /// Command lines that need more than a secret without roles and permits.
 const LINES: [&str; 20] = [
@@ -34,14 +34,11 @@ struct Bench {
 }
 
 impl Bench {
-    fn start(flags: &[String]) -> Option<Self> {
-        if is_reference() {
-            return None;
-        }
+    fn start(flags: &[String]) -> Self {
         let files = Files::new();
         let bench = Self { node: Node::start(&files, flags), files };
         bench.run("create t/c", &bench.files.client_flags("operator")).expect("a channel");
-        Some(bench)
+        bench
     }
 
     fn run(&self, line: &str, flags: &[String]) -> Result<String, String> {
@@ -62,7 +59,7 @@ fn assert_advises(result: Result<String, String>, advice: &str) {
 
 #[test]
 fn each_command_names_the_flag_that_is_missing_or_wrong() {
-    let Some(bench) = Bench::start(&[]) else { return };
+    let bench = Bench::start(&[]);
     let [ca, certificate, key, secret] = bench.files.client_flags("operator");
     let strangers = Files::new();
     strangers.write("wrong", "a wrong secret");
@@ -90,7 +87,7 @@ fn each_command_names_the_flag_that_is_missing_or_wrong() {
 
 #[test]
 fn status_does_not_blame_nodes_that_only_a_lookup_has_named_to_it() {
-    let Some(bench) = Bench::start(&[]) else { return };
+    let bench = Bench::start(&[]);
     let lookup = bench.node.nsqd().lookup_http();
     let [ca, _, _, secret] = bench.files.client_flags("operator");
     for line in ["status", "status -wait"] {
@@ -102,7 +99,7 @@ fn status_does_not_blame_nodes_that_only_a_lookup_has_named_to_it() {
 
 #[test]
 fn sub_tells_an_admin_that_it_needs_a_permit() {
-    let Some(bench) = Bench::start(&[]) else { return };
+    let bench = Bench::start(&[]);
     for line in ["sub t/c", "sub t", "sub new/c"] {
         assert_advises(bench.run(line, &bench.files.client_flags("ann")), "[[client.permit]]");
     }
@@ -110,7 +107,7 @@ fn sub_tells_an_admin_that_it_needs_a_permit() {
 
 #[test]
 fn variables_stand_in_for_the_flags_and_flags_win() {
-    let Some(bench) = Bench::start(&[]) else { return };
+    let bench = Bench::start(&[]);
     let with_variables = |line: &str, secret: &str| {
         let mut command = grapevine(&format!("{line} {}", bench.node.flag()));
         command.env("GRAPEVINE_TLS_ROOT_CA_FILE", bench.files.path("ca.pem"));
@@ -133,7 +130,7 @@ fn variables_stand_in_for_the_flags_and_flags_win() {
 fn sub_uses_tls_by_itself_where_a_node_requires_it() {
     for required in ["true", "tcp-https"] {
         let flags = [format!("-tls-required={required}"), "-tls-client-auth-policy=".to_owned()];
-        let Some(bench) = Bench::start(&flags) else { return };
+        let bench = Bench::start(&flags);
         bench.run("pub t hello", &bench.files.client_flags("operator")).expect("a publish");
         let sub = |ca: &str| {
             let mut sub = grapevine(&format!("sub -n=1 t/c {}", bench.node.flag()));
@@ -148,9 +145,6 @@ fn sub_uses_tls_by_itself_where_a_node_requires_it() {
 
 #[test]
 fn sub_needs_no_ca_where_tls_is_optional() {
-    if is_reference() {
-        return;
-    }
     let files = Files::new();
     let [certificate, key] = [("tls-cert", "server.pem"), ("tls-key", "server.key")]
         .map(|(flag, name)| files.flag(flag, name));
@@ -163,7 +157,7 @@ fn sub_needs_no_ca_where_tls_is_optional() {
 
 #[test]
 fn pub_and_sub_work_through_a_gateway() {
-    let Some(bench) = Bench::start(&[]) else { return };
+    let bench = Bench::start(&[]);
     let run = |line: &str| {
         let address = bench.node.gateway().https();
         let mut command = grapevine(&format!("{line} -nsqd-http-address={address}"));
@@ -176,7 +170,7 @@ fn pub_and_sub_work_through_a_gateway() {
 
 #[test]
 fn a_standalone_gateway_uses_its_secret_for_lookups_and_says_if_it_lacks_one() {
-    let Some(bench) = Bench::start(&[]) else { return };
+    let bench = Bench::start(&[]);
     let start = |ports: &GatewayPorts, secret: &str| {
         let lookup = bench.node.nsqd().http();
         let mut gateway = grapevine(&format!("gateway -lookupd-http-address={lookup}"));

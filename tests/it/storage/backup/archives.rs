@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::{REPLICAS, cluster, publish, take_all};
-use crate::support::{Nsqd, Outcome, assert_says, command_of, is_reference, run_to_exit, tool};
+use crate::support::{Nsqd, Outcome, assert_says, command_of, run_to_exit, tool};
 
 /// Backs up all nodes into `folder`. Returns the archive of each.
 pub(super) fn fetch(nodes: &[Nsqd], folder: &Path) -> Vec<PathBuf> {
@@ -25,9 +25,6 @@ pub(super) fn restore(archive: &Path, node: &Nsqd, flags: &[&str]) -> Outcome {
 
 #[test]
 fn a_cluster_is_restored_from_its_archives() {
-    if is_reference() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let nodes = &mut cluster(&REPLICAS).nodes;
     let bodies = Vec::from_iter(nodes.iter().flat_map(|node| publish(node, &node.http(), 100)));
@@ -52,9 +49,6 @@ fn a_cluster_is_restored_from_its_archives() {
 
 #[test]
 fn an_archive_of_several_pieces_passes_pipes_and_a_damaged_one_changes_nothing() {
-    if is_reference() {
-        return;
-    }
     let mut node = Nsqd::start(&[]);
     for _ in 0..9 {
         node.post_ok("/pub?topic=t", &vec![b'x'; 1_000_000]);
@@ -81,9 +75,6 @@ fn an_archive_of_several_pieces_passes_pipes_and_a_damaged_one_changes_nothing()
 
 #[test]
 fn a_download_does_not_go_on_in_the_next_backup() {
-    if is_reference() {
-        return;
-    }
     let node = Nsqd::start(&[]);
     node.post_ok("/backup", b"");
     let id = node.get("/backup/files").json()["id"].take();

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::archives::{fetch, restore};
 use super::{REPLICAS, cluster, publish, take_all};
-use crate::support::{Nsqd, RawClient, TestCluster, eventually, is_reference, repeat_during};
+use crate::support::{Nsqd, RawClient, TestCluster, eventually, repeat_during};
 
 /// A node that has not started yet, on another machine.
 fn copy_of(archive: &Path, seeds: &[Nsqd], flags: &[&str]) -> Nsqd {
@@ -31,9 +31,6 @@ fn members(node: &Nsqd) -> BTreeSet<String> {
 
 #[test]
 fn twenty_drills_cost_a_busy_cluster_no_message_and_no_node() {
-    if is_reference() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let nodes = &cluster(&REPLICAS).nodes;
     let mut bodies = publish(&nodes[0], "before", 10);
@@ -63,9 +60,6 @@ fn twenty_drills_cost_a_busy_cluster_no_message_and_no_node() {
 
 #[test]
 fn a_copy_gives_up_when_it_reaches_its_cluster_later() {
-    if is_reference() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let nodes = &cluster(&REPLICAS).nodes;
     let mut copy = copy_of(&fetch(nodes, folder.path())[0], &nodes[1..], &[]);
@@ -78,9 +72,6 @@ fn a_copy_gives_up_when_it_reaches_its_cluster_later() {
 
 #[test]
 fn a_copy_replaces_a_dead_node_but_gives_way_when_that_returns() {
-    if is_reference() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = cluster(&REPLICAS);
     let nodes = &mut cluster.nodes;
@@ -108,9 +99,6 @@ fn a_copy_replaces_a_dead_node_but_gives_way_when_that_returns() {
 
 #[test]
 fn separate_copies_deliver_all_messages_and_leave_them_to_production_too() {
-    if is_reference() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let nodes = &cluster(&REPLICAS).nodes;
     let of_first = publish(&nodes[0], "first", 20);
