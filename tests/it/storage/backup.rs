@@ -217,6 +217,29 @@ fn one_node_is_restored_into_a_running_cluster() {
 }
 
 #[test]
+fn a_seek_from_before_a_restore_does_not_drop_the_restored_messages() {
+    let mut cluster = Cluster::of(2);
+    let nodes = &mut cluster.nodes;
+    crate::support::set_policy(&nodes[1], "retention = '1d'");
+    nodes[1].create_channel("t", "c");
+    let bodies = publish(&nodes[1], "restored", 10);
+    back_up(nodes, &nodes[1].http());
+    assert!(nodes[0].terminate().success());
+    // The request is an hour old, and drops all messages up to the end of time.
+    let at = jiff::Timestamp::now().as_millisecond() - 3_600_000;
+    let seek = format!("t c {at} 00000000000000a1 replay=1,{:x},0,drop,all\n", i64::MAX);
+    fs::write(nodes[0].data_path().join("cluster-changes"), seek).unwrap();
+
+    replace_by_backup(&mut nodes[1]);
+    nodes.iter_mut().for_each(Nsqd::launch);
+    let changes = nodes[1].data_path().join("cluster-changes");
+    eventually("it knows the seek", || {
+        fs::read_to_string(&changes).is_ok_and(|it| it.contains("replay="))
+    });
+    take_all(nodes, bodies);
+}
+
+#[test]
 fn a_backup_stays_as_it_is_while_its_node_goes_on() {
     let mut nodes = [Nsqd::start(&[SMALL_FILES])];
     let node = &mut nodes[0];

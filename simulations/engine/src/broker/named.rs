@@ -73,7 +73,7 @@ impl NamedTopics {
             simulated_policies(&real, number, topic, deployment.scale(topic))
         });
         let scaled = Policies::new(policies.collect());
-        // The policies of `everything` are drawn for the simulated names, and at the scale of a run.
+        // The policies of `everything` are drawn for the simulated names and the scale of a run.
         let is_drawn = plan.broker.as_ref().is_some_and(|broker| broker.everything.is_some());
         // Each node has the same number of them.
         let publishers_per_topic = PUBLISHERS_MIN.next_multiple_of(plan.nodes);
