@@ -336,6 +336,7 @@ fn what_happens_once_in_ages_happens_in_no_run_and_the_run_goes_on() {
 #[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
     let broker = BrokerPlan {
+        everything: None,
         disk_delay: Duration::ZERO,
         sync_time: Duration::ZERO,
         gateway: false,
