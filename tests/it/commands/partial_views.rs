@@ -26,7 +26,9 @@ fn cluster(flags: &[&str]) -> (TestCluster, [String; 3]) {
     let cluster = TestCluster::start(&[&["-nodes=3"], flags].concat());
     let nodes = [0, 1, 2].map(|node| cluster.address(node, "http"));
     says(&nodes[2], "create t/c", 0, &[]);
-    eventually("it stores", || post(&nodes[2], "/mpub?topic=t", b"a\nb").unwrap().status == 200);
+    eventually("it stores", || {
+        post(&nodes[2], "/mpub?topic=t", b"a\nb").expect("an answer").status == 200
+    });
     says(&nodes[0], "status -wait", 0, &[]);
     (cluster, nodes)
 }
@@ -34,7 +36,8 @@ fn cluster(flags: &[&str]) -> (TestCluster, [String; 3]) {
 fn wait_for_header(cluster: &TestCluster, node: usize, count: &str) {
     for service in ["http", "lookup_http", "gateway_http"] {
         eventually("the header counts the unreachable members", || {
-            let answer = get(&cluster.address(node, service), "/lookup?topic=unknown").unwrap();
+            let answer =
+                get(&cluster.address(node, service), "/lookup?topic=unknown").expect("an answer");
             answer.header("x-nsq-unreachable-members") == Some(count)
         });
     }
@@ -65,6 +68,26 @@ fn each_command_names_the_other_side_of_a_partition() {
     cluster.run("heal");
     wait_for_header(&cluster, 0, "0");
     assert!(!run(&first, "lookup t").1.contains("differently"));
+}
+
+#[test]
+fn dead_letters_that_are_dropped_in_a_partition_do_not_come_back() {
+    let cluster = TestCluster::start(&["-nodes=2", "-safety=machine"]);
+    let nodes = [0, 1].map(|node| cluster.address(node, "http"));
+    let depth = |node: &String| {
+        let stats = get(node, "/stats?format=json&topic=t.c.dead").unwrap().json();
+        stats["topics"][0]["depth"].as_u64().unwrap_or(0)
+    };
+    for node in &nodes {
+        eventually("it stores", || post(node, "/pub?topic=t.c.dead", b"a").unwrap().status == 200);
+    }
+    let all: u64 = nodes.iter().map(depth).sum();
+    cluster.run("partition n1 n2");
+    eventually("both sides have all letters", || nodes.iter().all(|node| depth(node) == all));
+
+    assert_eq!(post(&nodes[0], "/topic/empty?topic=t.c.dead", b"").unwrap().status, 200);
+    cluster.run("heal");
+    eventually("they are gone", || nodes.iter().all(|node| depth(node) == 0));
 }
 
 #[test]

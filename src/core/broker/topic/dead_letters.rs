@@ -15,6 +15,7 @@ use grapevine_storage::{Disk, LogId, Position, Record, StoredMessage};
 
 use crate::dead_cause::{DeadCause, DeadReason};
 use crate::topic::Topic;
+use crate::topic::failover::find_record;
 use crate::{ConsumerId, Wakes};
 
 /// Stands for the consumer of messages that are set aside. No connection has this id.
@@ -266,6 +267,26 @@ impl<D: Disk> Topic<D> {
             self.drop_backlog(id, position);
         }
         may_drop
+    }
+
+    /// Drops the dead letters of a chapter below `seq`. Another node has returned or dropped them,
+    /// while both were the chapter's primary in a partition.
+    pub(super) fn drop_letters_gone_elsewhere(&mut self, id: LogId, seq: u64) {
+        // Of any other topic, a consumer that only watched may have taken the backlog.
+        if !self.name.ends_with(DEAD_SUFFIX) {
+            return;
+        }
+        let Some(log) = self.logs.get_mut(id) else { return };
+        // The other node may have released them to a listed channel, which still needs them.
+        let is_consumed = log.chapter.as_ref().is_none_or(|chapter| chapter.has_listed());
+        let seq = seq.min(log.records.end().seq);
+        if is_consumed || seq <= log.high_watermark.seq {
+            return;
+        }
+        // If the log cannot be read, the letters stay. That costs only duplicates.
+        if let Ok(position) = find_record(&mut log.records, seq) {
+            self.drop_backlog(id, position);
+        }
     }
 }
 

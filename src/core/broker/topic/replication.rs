@@ -308,6 +308,9 @@ impl<D: Disk> Topic<D> {
                 None => chapter.apply_remote_progress(name, done),
             }
         }
+        if let Some(gone) = finished.get(&Reader::Backlog) {
+            self.drop_letters_gone_elsewhere(id, gone.first_missing(0));
+        }
         self.give_to_listed(id, now, wakes)
     }
 
