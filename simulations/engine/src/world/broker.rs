@@ -184,13 +184,7 @@ impl World<'_> {
             BrokerEvent::Round => self.broker_round(b, index)?,
             BrokerEvent::Sync => self.broker_sync(b, index)?,
             BrokerEvent::Synced { topic } => self.sync_ended(b, index, topic)?,
-            BrokerEvent::Due => {
-                if let Some(process) = &mut b.hosts[index].process {
-                    process.armed_at = u64::MAX;
-                    process.expire(self.broker_now(index));
-                }
-                self.settle_broker(b, index);
-            }
+            BrokerEvent::Due => self.broker_due(b, index),
             BrokerEvent::Heard => self.broker_may_create(b, index, true)?,
             BrokerEvent::Grace => self.broker_may_create(b, index, false)?,
             BrokerEvent::ReplicationTick { number } => self.replication_tick(b, index, number)?,
@@ -222,6 +216,14 @@ impl World<'_> {
             BrokerEvent::Gather => self.gather(b, index)?,
         }
         Ok(())
+    }
+
+    fn broker_due(&mut self, b: &mut Brokers, index: usize) {
+        if let Some(process) = &mut b.hosts[index].process {
+            process.armed_at = u64::MAX;
+            process.expire(self.broker_now(index));
+        }
+        self.settle_broker(b, index);
     }
 
     /// The time that a node's broker reads.
