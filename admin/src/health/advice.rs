@@ -47,7 +47,8 @@ impl Kind {
     pub const fn advice(self) -> &'static str {
         match self {
             Self::Split => {
-                "Repair the network between the groups. The nodes then reconnect by themselves."
+                "Repair the network between the groups. The nodes then reconnect by themselves. \
+                 Until then, a message that two groups have is counted twice."
             }
             Self::Down | Self::HomeIncomplete => {
                 "If the node is still running, repair the network. Otherwise start it, or a new \
