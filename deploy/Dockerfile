@@ -9,7 +9,7 @@ FROM rust:1-alpine AS build
 RUN apk add --no-cache build-base ca-certificates
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked && cp target/release/grapevine /
+RUN cargo build --profile dist --locked && cp target/dist/grapevine /
 RUN mkdir /links && /grapevine links /links \
   && sh deploy/image-layout /image /grapevine /etc/ssl/certs/ca-certificates.crt /links
 
