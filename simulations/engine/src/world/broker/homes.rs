@@ -171,7 +171,10 @@ impl World<'_> {
                     b.home_ledger.views.note_warning(topic, self.now);
                 }
             }
-            Output::AddIds { ids, .. } => b.home_ledger.ids_are_safe(index, &ids.ids)?,
+            // Without replicas, a message is as safe as it will ever be once it is stored.
+            Output::AddIds { ids, .. } if b.plan.replicas > 1 => {
+                b.home_ledger.ids_are_safe(index, &ids.ids)?;
+            }
             // Only the writer of a chapter has its publishers.
             Output::Acknowledge { chapter, through, replicas: 2.. }
                 if self.index_of_id(chapter.writer) == Some(index) =>
