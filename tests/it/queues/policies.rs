@@ -196,7 +196,7 @@ fn a_node_at_its_limit_refuses_publishes_until_consumers_free_space() {
 
 #[test]
 fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
-    let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2", "-takeover-after=1s"]);
     let text = b"[[policy]]\ntopic = \"t\"\nchannel = \"*\"\nmax_attempts = 1\nmax_messages = 2\n\
                  overflow = \"drop_oldest\"\n";
     let changed = request(&cluster.nodes[0].http(), "PUT", "/config/policy", &[], text);
@@ -206,7 +206,7 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
     }
     let node = &cluster.nodes[0];
     // The messages that the other node takes for unfinished, and those that it knows to be
-    // finished. It may have joined too late for the first one.
+    // finished.
     let known = || {
         let replicas = cluster.nodes[1].get("/replicas?topic=t").json();
         let chapters = replicas["chapters"].as_array().cloned().unwrap_or_default();
@@ -214,7 +214,7 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
         (sum("messages") - sum("finished"), sum("finished"))
     };
     let mut consumer = node.consumer("t", "c", 1);
-    node.client().publish("t", b"poison");
+    eventually("there is a replica", || node.post("/pub?topic=t", b"poison").status == 200);
     let (id, ..) = consumer.message();
     consumer.command(&format!("REQ {id} 0"), None);
     drop(consumer);
