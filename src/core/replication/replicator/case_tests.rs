@@ -229,6 +229,26 @@ fn records_that_were_refused_are_not_sent_again_at_once() {
 }
 
 #[test]
+fn a_read_that_gave_nothing_is_not_repeated_at_once() {
+    let Pair { mut writer, chapter, .. } = Pair::new();
+    let reads = |core: &mut Replicator| {
+        std::iter::from_fn(|| core.poll().map(Output::into_work))
+            .filter(|it| matches!(it, Output::Read { .. }))
+            .count()
+    };
+    writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(3) });
+    assert_eq!(reads(&mut writer), 1);
+    writer.handle(
+        NOW,
+        Input::Read { chapter: &chapter, to: REPLICA, from: cursor(0), records: None },
+    );
+    writer.replicate(NOW, &chapter, REPLICA);
+    assert_eq!(reads(&mut writer), 0, "or a node that hands over to a home would do nothing else");
+    writer.handle(NOW + Duration::from_secs(1), Input::Wake);
+    assert_eq!(reads(&mut writer), 1);
+}
+
+#[test]
 fn the_chapters_of_a_host_without_power_fail_over_although_its_stream_looks_open() {
     let mut pair = Pair::with_records(3);
     pair.replica.handle(NOW, Input::Members(Vec::new()));

@@ -122,6 +122,8 @@ impl Replicator {
         match records {
             Some((span, [])) => self.send_unreadable(chapter, to, span),
             Some((span, bytes)) => self.send_records(chapter, to, span, bytes),
+            // The review of a home follows each read, and would ask for it again without end.
+            None if is_expected => self.replicas[chapter].note_failed_read(to),
             None => {}
         }
         if let Some(stream) = self.streams.get_mut(&to) {

@@ -44,6 +44,9 @@ pub(super) struct Peer {
     late_since: Option<Moment>,
     /// Whether it did not take the last records. The next round sends them again.
     has_refused: bool,
+    /// Where the own log ended when a read for the node gave nothing. The read is repeated after
+    /// the next append, or in the next round.
+    failed_read_end: Option<Position>,
     /// Whether the node knows earlier deliveries. Then it gets only new ones.
     knows_attempts: bool,
     /// Whether the node was sent this replica's last record, or need not get it.
@@ -100,7 +103,7 @@ impl Peer {
 
     /// Whether the node is not being sent records, has refused none, and keeps its replica.
     pub(super) const fn is_in_step(&self) -> bool {
-        !self.is_reading && !self.has_refused && !self.is_dropping
+        !self.is_reading && !self.has_refused && !self.is_dropping && self.failed_read_end.is_none()
     }
 
     /// Whether the node has yet to store so many records that it gets no more. Its stream does not
@@ -496,8 +499,15 @@ impl Replica {
         if self.lacks(to).is_none() || self.has_refused(to) {
             return false;
         }
-        self.peer(to).late_since.get_or_insert(now);
-        true
+        let end = self.end;
+        let peer = self.peer(to);
+        peer.late_since.get_or_insert(now);
+        peer.failed_read_end != Some(end)
+    }
+
+    /// Notes that the log gave none of the records that `to` lacks.
+    pub(crate) fn note_failed_read(&mut self, to: NodeId) {
+        self.peer(to).failed_read_end = Some(self.end);
     }
 
     /// Whether `node` did not take the last records.
@@ -505,10 +515,11 @@ impl Replica {
         self.peers.get(&node).is_some_and(|peer| peer.has_refused)
     }
 
-    /// Lets refused records be sent again.
+    /// Lets refused and unread records be sent again.
     pub(crate) fn forget_refusals(&mut self) {
         for peer in self.peers.values_mut() {
             peer.has_refused = false;
+            peer.failed_read_end = None;
         }
     }
 
