@@ -87,7 +87,7 @@ func thereAndBack(last, present string, it setup) {
 	ordered.flows(working)
 	var longestStop time.Duration
 	replace := func(node *node, program string) {
-		checksPolicy := program == present && node == nodes[len(nodes)-1] && !it.isGuarded
+		checksPolicy := program == present && node == nodes[len(nodes)-1] && !it.isGuarded && lacksNewPolicy(last)
 		if checksPolicy {
 			checkNewPolicyIsRefused(present, nodes[0], node)
 		}

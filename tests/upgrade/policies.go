@@ -6,8 +6,12 @@ import (
 	"strings"
 )
 
-// The last release does not know this setting.
+// The newest setting of policies. It came with 0.4.0.
 const newPolicy = "[[policy]]\ntopic = 'mails'\nchannel = '*'\nmax_rate = '50/s'\n"
+
+func lacksNewPolicy(program string) bool {
+	return strings.HasPrefix(string(run(program, "-version")), "grapevine v0.3.")
+}
 
 // Checks that a new setting is refused because of `older`, whether that runs or not.
 func checkNewPolicyIsRefused(program string, asked, older *node) {
