@@ -28,6 +28,13 @@ fn has_hanging_sync(node: &Nsqd, topic: &str, file: &str) -> bool {
     node.log().lines().any(|line| line.starts_with("sync hangs") && is_meant(line))
 }
 
+/// Whether the save of a chapter's state hangs, in the sync of the file or of a folder above it.
+fn has_hanging_save(node: &Nsqd, topic: &str) -> bool {
+    let folder = format!("/chapters/{topic}.topic");
+    let is_meant = |line: &str| line.contains(&folder) && !line.ends_with(".seg");
+    node.log().lines().any(|line| line.starts_with("sync hangs") && is_meant(line))
+}
+
 #[test]
 fn with_machine_no_publish_waits_for_a_sync_not_even_the_first_of_a_chapter() {
     let disk = Trouble::new("ALL_SYNCS_HANG");
@@ -45,10 +52,9 @@ fn with_machine_no_publish_waits_for_a_sync_not_even_the_first_of_a_chapter() {
             publisher.publish(topic, b"y");
             assert_eq!(consumer.take(), "y");
         }
-        topics.iter().all(|topic| {
-            cluster.nodes.iter().filter(|it| has_hanging_sync(it, topic, "chapter.state")).count()
-                == 2
-        })
+        topics
+            .iter()
+            .all(|topic| cluster.nodes.iter().filter(|it| has_hanging_save(it, topic)).count() == 2)
     });
     for topic in topics {
         publisher.publish(topic, b"z");
