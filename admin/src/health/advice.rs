@@ -42,7 +42,7 @@ impl Kind {
         )
     }
 
-    /// What an operator can do, in a sentence or two. [`Trouble`](super::Trouble) fills in `NODE`,
+    /// What an operator can do, in a sentence or two. [`Trouble`] fills in `NODE`,
     /// `QUEUE` and `ID`.
     pub const fn advice(self) -> &'static str {
         match self {
