@@ -437,6 +437,20 @@ fn a_chapter_is_not_handed_over_to_an_incomplete_replica() {
 }
 
 #[test]
+fn a_chapter_is_not_handed_over_to_a_replica_that_is_being_dropped() {
+    for is_dropped in [false, true] {
+        let Pair { mut writer, chapter, .. } = Pair::with_records(3);
+        writer.handle(NOW, Input::Ended { chapter: &chapter, end: cursor(3) });
+        if is_dropped {
+            writer.replicas[&chapter].note_dropped_at(REPLICA);
+        }
+        writer.leaving = crate::Leaving::Stops;
+        writer.hand_over(NOW, &chapter);
+        assert_eq!(writer.replicas[&chapter].is_primary(), is_dropped);
+    }
+}
+
+#[test]
 fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
     let rule_holds = || {
         let mut pair = Pair::with_records(3);

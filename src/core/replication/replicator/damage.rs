@@ -104,6 +104,16 @@ impl Damage {
         }
     }
 
+    /// Has `node` asked again for the records that it is sent. Memory may still have had good ones.
+    pub(super) fn note_sent(&mut self, node: NodeId, sent: Span) {
+        for search in self.spans.values_mut() {
+            if search.span.first < sent.end && sent.first < search.span.end {
+                search.asked.remove(&node);
+                search.lacking.remove(&node);
+            }
+        }
+    }
+
     pub(super) const fn note_verified(&mut self, now: Moment) {
         self.verification = Verification::EndedAt(now);
     }
@@ -366,5 +376,24 @@ impl Replicator {
             }
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_was_sent_the_records_after_its_question_does_not_count_as_lacking_them() {
+        let at = |seq| Position { seq, offset: seq * 40 };
+        let span = |first, end| Span { index_base: 0, first: at(first), end: at(end) };
+        for (sent, is_lacking) in [(span(0, 3), true), (span(4, 9), false), (span(5, 9), true)] {
+            let mut damage = Damage::default();
+            damage.set_spans(Moment(0), vec![DamagedSpan { span: span(3, 5), is_skipped: false }]);
+            damage.search_mut(at(3)).asked.insert(NodeId(2));
+            damage.note_sent(NodeId(2), sent);
+            damage.note_missing(NodeId(2), at(3));
+            assert_eq!(damage.search_mut(at(3)).lacking.contains(&NodeId(2)), is_lacking);
+        }
     }
 }

@@ -304,9 +304,10 @@ impl Replica {
         seq < self.lost_end
     }
 
-    /// Whether `node` has all records that a replica must have.
+    /// Whether `node` has all records that a replica must have, and keeps them.
     pub(crate) fn is_complete_at(&self, node: NodeId) -> bool {
-        self.end_at(node).is_some_and(|has| !self.state.needs_any(has.seq, self.end.seq))
+        let kept = self.end_at(node).filter(|_| !self.is_dropped_at(node));
+        kept.is_some_and(|has| !self.state.needs_any(has.seq, self.end.seq))
             || mutant!(CountsIncompleteReplicas)
     }
 
@@ -410,6 +411,8 @@ impl Replica {
         let is_surplus = |node: &NodeId| {
             self.peers.get(node).is_some_and(|peer| peer.has_records() && !peer.is_dropping)
                 && !self.in_sync.contains(node)
+                // The next home has just got them for its move.
+                && !self.is_target(*node)
         };
         self.state.replica_nodes.iter().copied().filter(is_surplus).collect()
     }
@@ -550,6 +553,9 @@ impl Replica {
     /// Notes that records were sent to `to`, whose last piece is in frame number `frame`.
     pub(crate) fn note_sent(&mut self, to: NodeId, span: Span, bytes: &[u8], frame: u64) {
         self.divergence.note_sent(span, bytes);
+        if !bytes.is_empty() {
+            self.damage.note_sent(to, span);
+        }
         self.await_answer(to, frame);
         let peer = self.peer(to);
         peer.sent = span.end;
