@@ -2,16 +2,17 @@
 //! finished.
 
 mod changes;
+mod deferred;
 mod requeued;
 mod turns;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use grapevine_protocol::Moment;
 use grapevine_storage::{LogId, Position};
 
 pub(crate) use self::changes::{Changes, Slot};
+use self::deferred::{Deferred, key_of};
 use self::requeued::Requeued;
 use crate::clock::{Due, Now};
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
@@ -42,8 +43,7 @@ const FAILING_MAX: usize = 16;
 pub(crate) struct PendingMessages {
     /// Ready to be delivered.
     ready: Requeued,
-    /// Ordered by due time, log and seq. The id would not do, since two logs may have the same one.
-    deferred: BTreeMap<(Moment, LogId, u64), (PendingMessage, Due)>,
+    deferred: Deferred,
     in_flight: InFlight,
     key_queues: Option<Box<KeyQueues>>,
     /// The records that are needed.
@@ -75,8 +75,9 @@ impl PendingMessages {
         }
         self.enter(&pending);
         self.updates.note_attempts(&pending, due.wall());
-        let (moment, log_id, seq) = key(&pending, due);
-        if let Some((duplicate, _)) = self.deferred.insert((moment, log_id, seq), (pending, due)) {
+        let entry = (pending, due);
+        let (moment, log_id, seq) = key_of(&entry);
+        if let Some((duplicate, _)) = self.deferred.insert(entry) {
             self.left(duplicate);
         }
         self.note(Slot::Deferred(moment, log_id, seq));
@@ -85,14 +86,12 @@ impl PendingMessages {
     /// The end of the delay of the message in `slot`, if it is deferred.
     pub(crate) fn due_at(&self, slot: Slot) -> Option<Due> {
         let Slot::Deferred(moment, log_id, seq) = slot else { return None };
-        self.deferred.get(&(moment, log_id, seq)).map(|(_, due)| *due)
+        self.deferred.get((moment, log_id, seq)).map(|(_, due)| *due)
     }
 
     /// Sorts the deferred messages anew. Their slots change, so a whole checkpoint must follow.
     pub(crate) fn clock_was_set(&mut self, now: Now) {
-        let all = std::mem::take(&mut self.deferred).into_values();
-        let all = all.map(|(pending, due)| (pending, due.after_step(now)));
-        self.deferred.extend(all.map(|(pending, due)| (key(&pending, due), (pending, due))));
+        self.deferred.change_times(|due| due.after_step(now));
     }
 
     /// Adds a message that a consumer holds.
@@ -218,8 +217,7 @@ impl PendingMessages {
         &mut self,
         is_taken: impl Fn(&PendingMessage) -> bool,
     ) -> Vec<PendingMessage> {
-        let deferred = self.deferred.extract_if(.., |_, (pending, _)| is_taken(pending));
-        let mut taken = Vec::from_iter(deferred.map(|(_, (pending, _))| pending));
+        let mut taken = self.deferred.take_all(&is_taken);
         if self.ready.iter().any(|(_, pending)| is_taken(pending)) {
             self.changes.write_all(); // the others get new numbers
             for pending in self.ready.take_all() {
@@ -240,10 +238,9 @@ impl PendingMessages {
     pub(crate) fn end_delays(&mut self, now: Moment) -> u64 {
         let mut ready = 0;
         while ready < ENDED_MAX
-            && let Some(first) = self.deferred.first_entry()
-            && first.key().0 <= now
+            && let Some(first) = self.deferred.first_key().filter(|(due, ..)| *due <= now)
+            && let Some((pending, _)) = self.deferred.remove(first)
         {
-            let (pending, _) = first.remove();
             self.is_ready_again(pending);
             ready += 1;
         }
@@ -252,20 +249,20 @@ impl PendingMessages {
 
     /// The id of a message that has failed before, and whose delay is over.
     pub(crate) fn due_retry(&self, now: Moment) -> Option<u64> {
-        let due = self.deferred.iter().take_while(|((due, ..), _)| *due <= now);
-        let mut due = due.take(ENDED_MAX as usize).map(|(_, (pending, _))| pending);
+        let due = self.deferred.after(None).take_while(|(_, due)| due.moment() <= now);
+        let mut due = due.take(ENDED_MAX as usize).map(|(pending, _)| pending);
         due.find(|pending| pending.attempts > 0).map(|pending| pending.id)
     }
 
     /// When the first delay ends.
     pub(crate) fn next_due(&self) -> Option<Moment> {
-        self.deferred.first_key_value().map(|((due, ..), _)| *due)
+        self.deferred.first_key().map(|(due, ..)| due)
     }
 
     /// Forgets everything.
     pub(crate) fn clear(&mut self) {
         drop(self.ready.take_all());
-        self.deferred.clear();
+        self.deferred = Deferred::default();
         self.in_flight.clear();
         for key_queues in self.key_queues.iter_mut() {
             **key_queues = KeyQueues::default();
@@ -319,10 +316,7 @@ impl PendingMessages {
         let in_flight = self.in_flight.sorted().into_iter().map(|entry| &entry.pending);
         let in_flight = in_flight.map(|pending| (Slot::InFlight(pending.id), pending));
         let ready = self.ready.iter().map(|(number, pending)| (Slot::Ready(number), pending));
-        let deferred = self
-            .deferred
-            .iter()
-            .map(|(&(due, log_id, seq), (pending, _))| (Slot::Deferred(due, log_id, seq), pending));
+        let deferred = self.deferred_after(None);
         let behind = self.key_queues.iter().flat_map(|key_queues| key_queues.iter());
         let behind =
             behind.map(|pending| (Slot::Behind(pending.key, pending.id, pending.log_id), pending));
@@ -334,18 +328,20 @@ impl PendingMessages {
         &self,
         last: Option<Slot>,
     ) -> impl Iterator<Item = (Slot, &PendingMessage)> {
-        let start = match last {
-            Some(Slot::Deferred(due, log_id, seq)) => Bound::Excluded((due, log_id, seq)),
-            _ => Bound::Unbounded,
+        let last = match last {
+            Some(Slot::Deferred(due, log_id, seq)) => Some((due, log_id, seq)),
+            _ => None,
         };
-        let rest = self.deferred.range((start, Bound::Unbounded));
-        rest.map(|(&(due, log_id, seq), (pending, _))| (Slot::Deferred(due, log_id, seq), pending))
+        self.deferred.after(last).map(|entry| {
+            let (due, log_id, seq) = key_of(entry);
+            (Slot::Deferred(due, log_id, seq), &entry.0)
+        })
     }
 
     /// Points the message in `slot` to its new record. It counts as finished at its old position.
     pub(crate) fn move_record(&mut self, slot: Slot, log_id: LogId, position: Position) {
         if let Slot::Deferred(moment, old, seq) = slot {
-            let Some((pending, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
+            let Some((pending, due)) = self.deferred.remove((moment, old, seq)) else { return };
             let pending = self.left(pending);
             self.updates.finish_one(&pending);
             return self.add_deferred(PendingMessage { log_id, position, ..pending }, due);
@@ -371,9 +367,7 @@ impl PendingMessages {
         match slot {
             Slot::InFlight(id) => self.in_flight.pending_mut(id),
             Slot::Ready(number) => self.ready.get_mut(number),
-            Slot::Deferred(due, log_id, seq) => {
-                self.deferred.get_mut(&(due, log_id, seq)).map(|(pending, _)| pending)
-            }
+            Slot::Deferred(due, log_id, seq) => self.deferred.get_mut((due, log_id, seq)),
             Slot::Behind(key, id, log_id) => self.key_queues.as_mut()?.get_mut(key, id, log_id),
         }
     }
@@ -429,7 +423,7 @@ impl PendingMessages {
         for pending in self.ready.iter_mut() {
             pending.is_saved = true;
         }
-        for (pending, _) in self.deferred.values_mut() {
+        for pending in self.deferred.iter_mut() {
             pending.is_saved = true;
         }
         for pending in self.key_queues.iter_mut().flat_map(|it| it.iter_mut()) {
@@ -448,8 +442,4 @@ impl PendingMessages {
             self.changes.put_slots(slots);
         }
     }
-}
-
-const fn key(pending: &PendingMessage, due: Due) -> (Moment, LogId, u64) {
-    (due.moment(), pending.log_id, pending.position.seq)
 }

@@ -32,6 +32,11 @@ impl Encoder {
         Self([magic, VERSION.to_le_bytes()].concat())
     }
 
+    /// Goes on writing after `bytes`.
+    pub(crate) const fn after(bytes: Vec<u8>) -> Self {
+        Self(bytes)
+    }
+
     /// Ends a sealed block.
     pub(crate) fn seal(mut self) -> Vec<u8> {
         self.u32(crc32c::crc32c(&self.0));

@@ -16,7 +16,7 @@ use std::io;
 use crate::codec::Encoder;
 use crate::disk::{Disk, SyncHandle as _, of_file};
 use crate::format_1;
-use crate::saved::{Found, Frame};
+use crate::saved::{ChannelEntry, Found, Frame};
 
 mod read;
 #[cfg(test)]
@@ -117,7 +117,7 @@ impl<D: Disk> Journal<D> {
     /// The disk's error. Then the journal [wants the whole state](Self::wants_whole).
     pub fn append(&mut self, frame: &Frame, is_durable: bool) -> io::Result<()> {
         let at = self.bytes.take().ok_or_else(|| io::Error::other("no journal to add to"))?;
-        let mut bytes = Vec::new();
+        let mut bytes = buffer_for(frame);
         self.encode(frame, &mut bytes);
         self.repeat_names(frame, &mut bytes);
         self.write(at, &bytes, is_durable)
@@ -134,14 +134,15 @@ impl<D: Disk> Journal<D> {
         self.number = self.number.wrapping_add(1);
         let mut header = Encoder::sealed(MAGIC);
         header.u32(self.number);
-        let mut bytes = header.seal().repeat(2);
+        let mut bytes = buffer_for(whole);
+        bytes.extend(header.seal().repeat(2));
         // Each channel has a frame of its own, so that damage costs the state of one.
         let of_topic = Frame { topic: whole.topic, ..Frame::default() };
         let chapters = whole.chapters.clone();
         let created = whole.created.clone();
         self.encode(&Frame { chapters, created, ..of_topic.clone() }, &mut bytes);
         for channel in &whole.channels {
-            self.encode(&Frame { channels: vec![channel.clone()], ..of_topic.clone() }, &mut bytes);
+            self.encode_with(&of_topic, std::slice::from_ref(channel), &mut bytes);
         }
         self.encode(&Frame { created: whole.created.clone(), ..of_topic }, &mut bytes);
         if self.is_new {
@@ -223,13 +224,20 @@ impl<D: Disk> Journal<D> {
     }
 
     fn encode(&self, frame: &Frame, bytes: &mut Vec<u8>) {
-        let content = frame.encode();
+        self.encode_with(frame, &frame.channels, bytes);
+    }
+
+    fn encode_with(&self, frame: &Frame, channels: &[(String, ChannelEntry)], bytes: &mut Vec<u8>) {
+        let start = bytes.len();
+        bytes.resize(start + FRAME_HEAD_BYTES, 0);
+        *bytes = frame.encode_with(channels, std::mem::take(bytes));
+
+        let (head, content) = bytes[start..].split_at_mut(FRAME_HEAD_BYTES);
+        let checksum = |checked| crc32c::crc32c_append(self.number, checked).to_le_bytes();
         let len = (content.len() as u64).to_le_bytes();
-        bytes.extend_from_slice(&len);
-        for checked in [&len[..], &content] {
-            bytes.extend_from_slice(&crc32c::crc32c_append(self.number, checked).to_le_bytes());
-        }
-        bytes.extend_from_slice(&content);
+        head[..8].copy_from_slice(&len);
+        head[8..12].copy_from_slice(&checksum(&len));
+        head[12..].copy_from_slice(&checksum(content));
     }
 
     /// Names new channels in a second frame, so that one damaged byte cannot hide a channel.
@@ -239,4 +247,10 @@ impl<D: Disk> Journal<D> {
             self.encode(&Frame { topic: frame.topic, created, ..Frame::default() }, bytes);
         }
     }
+}
+
+/// A buffer that a large frame fits into, with some room for its names and chapters.
+fn buffer_for(frame: &Frame) -> Vec<u8> {
+    let bytes = frame.bytes_of_channels();
+    Vec::with_capacity(bytes + bytes / 8)
 }

@@ -248,7 +248,25 @@ impl SavedChapter {
 impl Frame {
     /// The content of the frame, without length and checksums.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Encoder::default();
+        self.encode_with(&self.channels, Vec::new())
+    }
+
+    /// About the size of its channels, which is nearly all of a large frame.
+    pub(crate) fn bytes_of_channels(&self) -> usize {
+        let bytes = |(_, entry): &(String, ChannelEntry)| {
+            ChannelEntry::bytes(entry.state.cursors.len(), 0, entry.state.pending.len()) as usize
+        };
+        self.channels.iter().map(bytes).sum()
+    }
+
+    /// Appends the content to `bytes`, with `channels` in place of the frame's own. A channel may
+    /// have millions of pending messages, so it is not copied.
+    pub(crate) fn encode_with(
+        &self,
+        channels: &[(String, ChannelEntry)],
+        bytes: Vec<u8>,
+    ) -> Vec<u8> {
+        let mut out = Encoder::after(bytes);
         out.bool(self.topic.is_paused);
         out.position(self.topic.high_watermark);
         out.position(self.topic.compacted_end);
@@ -264,7 +282,7 @@ impl Frame {
         for names in [&deleted, &self.created] {
             out.list(names.iter(), |out, name| out.name(name));
         }
-        out.list(self.channels.iter(), |out, (name, entry)| {
+        out.list(channels.iter(), |out, (name, entry)| {
             out.name(name);
             entry.encode(out);
         });

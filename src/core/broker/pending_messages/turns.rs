@@ -49,7 +49,7 @@ impl PendingMessages {
             }
         };
         self.in_flight.for_each_pending(&mut begin);
-        for (pending, _) in self.deferred.values_mut() {
+        for pending in self.deferred.iter_mut() {
             begin(pending);
             forget_key(pending);
         }

@@ -4,8 +4,6 @@
 //! Nodes keep them only in memory. Without them, a message has too few attempts or comes before its
 //! time.
 
-use std::collections::BTreeMap;
-
 use grapevine_gossip::NodeId;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Attempt, PriorAttempts};
@@ -29,11 +27,10 @@ impl Replicator {
         if !replica.is_primary() {
             return;
         }
-        let updates =
-            BTreeMap::from([(channel.clone(), replica.join_attempts(channel, prior_attempts))]);
+        let updates = for_wire(&replica.join_attempts(channel, prior_attempts));
         // Replicas that know no attempts yet get all of them in the next round.
         for node in replica.nodes_with_attempts() {
-            self.send_attempts(node, chapter, &updates);
+            self.send_attempts(node, chapter, channel, &updates);
         }
     }
 
@@ -44,31 +41,17 @@ impl Replicator {
         if nodes.is_empty() {
             return;
         }
-        let prior_attempts = replica.prior_attempts().clone();
-        for node in nodes {
-            self.send_attempts(node, chapter, &prior_attempts);
+        for channel in Vec::from_iter(replica.prior_attempts().keys().cloned()) {
+            let all = for_wire(&self.replicas[chapter].prior_attempts()[&channel]);
+            for &node in &nodes {
+                self.send_attempts(node, chapter, &channel, &all);
+            }
         }
     }
 
-    fn send_attempts(
-        &mut self,
-        to: NodeId,
-        chapter: &Chapter,
-        all: &BTreeMap<ChannelName, PriorAttempts>,
-    ) {
-        for (channel, prior_attempts) in
-            all.iter().filter(|(_, prior_attempts)| !prior_attempts.is_empty())
-        {
-            let prior_attempts = prior_attempts
-                .iter()
-                .map(|(&seq, &Attempt { attempts, due })| WireAttempt { seq, attempts, due });
-            for some in Vec::from_iter(prior_attempts).chunks(FRAME_ATTEMPTS_MAX) {
-                self.send(
-                    to,
-                    chapter,
-                    Payload::Attempts { channel, prior_attempts: some.to_vec() },
-                );
-            }
+    fn send_attempts(&mut self, to: NodeId, chapter: &Chapter, channel: &str, all: &[WireAttempt]) {
+        for some in all.chunks(FRAME_ATTEMPTS_MAX) {
+            self.send(to, chapter, Payload::Attempts { channel, prior_attempts: some.to_vec() });
         }
     }
 
@@ -93,4 +76,9 @@ impl Replicator {
         }
         Ok(())
     }
+}
+
+fn for_wire(prior_attempts: &PriorAttempts) -> Vec<WireAttempt> {
+    let all = prior_attempts.iter();
+    all.map(|(&seq, &Attempt { attempts, due })| WireAttempt { seq, attempts, due }).collect()
 }
