@@ -16,10 +16,7 @@ use grapevine_storage::{Disk, Log, LogId, Position, Ranges, Record, SavedCursor,
 
 use crate::KnownChapter;
 use crate::topic::failover::InactiveCursor;
-
-/// The most messages without attempts that become pending this way, such as those behind busy keys.
-/// Later ones stay unread, and get their attempts when they are read.
-const PENDING_MAX: usize = 200_000;
+use crate::topic_log::DeferredPublish;
 
 /// How far each channel had got in one chapter.
 #[derive(Debug, Default)]
@@ -27,6 +24,7 @@ pub(crate) struct Progress {
     positions: BTreeMap<ChannelName, Position>,
     /// The records that may become pending in any channel, in log order.
     unfinished: Vec<SavedMessage>,
+    has_left_attempts_out: bool,
 }
 
 /// The search for the position of one channel.
@@ -39,14 +37,22 @@ struct Search<'a> {
     until: u64,
     /// The first unfinished record that the search has not passed.
     next_unfinished: u64,
-    /// The number of unfinished records without attempts that it has passed.
-    unfinished: usize,
+    /// How many more records without attempts may become pending, such as those behind busy keys.
+    /// Later ones stay unread.
+    room: usize,
+    /// The search goes on up to here even without room. The journal keeps the attempts of pending
+    /// messages only.
+    attempts_end: u64,
     position: Option<Position>,
 }
 
 impl Search<'_> {
     fn has_attempted(&self, seq: u64) -> bool {
         self.prior_attempts.is_some_and(|prior_attempts| prior_attempts.contains_key(&seq))
+    }
+
+    fn has_left_attempts_out(&self) -> bool {
+        self.room == 0 && self.prior_attempts.is_some_and(|it| it.range(self.until..).count() > 0)
     }
 
     /// Returns whether the channel has not finished the record.
@@ -62,9 +68,11 @@ impl Search<'_> {
         if !is_unfinished || self.has_attempted(seq) {
             self.position = Some(record.next);
         }
-        self.unfinished += usize::from(is_unfinished && !self.has_attempted(seq));
-        if self.unfinished >= PENDING_MAX {
-            self.until = seq;
+        if is_unfinished && !self.has_attempted(seq) {
+            self.room = self.room.saturating_sub(1);
+        }
+        if self.room == 0 {
+            self.until = self.until.min(seq.max(self.attempts_end));
         }
         is_unfinished
     }
@@ -75,14 +83,22 @@ fn not_attempted(record: &Record<'_>) -> SavedMessage {
     SavedMessage { log_id: LogId::OWN, position, id, attempts: 0, timestamp, deliver_at }
 }
 
+/// The seq after the last attempted record that is none of the `deferred` publishes.
+fn attempts_end(prior_attempts: &PriorAttempts, deferred: &[DeferredPublish]) -> u64 {
+    let is_deferred =
+        |seq| deferred.binary_search_by_key(seq, |it| it.pending.position.seq).is_ok();
+    prior_attempts.keys().rfind(|seq| !is_deferred(seq)).map_or(0, |seq| seq + 1)
+}
+
 impl Progress {
     /// Reads the range of `log` in which channels have made progress. `start_of` returns where a
-    /// channel would begin without that progress. `is_unread`: nobody has searched the log for
-    /// deferred publishes, so those that a channel passes must become pending too.
+    /// channel would begin without that progress. `deferred` is `None` if nobody has searched the
+    /// log for deferred publishes. Those that a channel passes must then become pending too.
     pub(crate) fn find<D: Disk>(
         log: &mut Log<D>,
         known: &KnownChapter,
-        is_unread: bool,
+        deferred: Option<&[DeferredPublish]>,
+        moved_max: usize,
         start_of: impl Fn(&ChannelName, &Ranges) -> Position,
     ) -> io::Result<Self> {
         mutant!(FailoverForgetsAttempts, return Ok(Self::default()));
@@ -91,17 +107,13 @@ impl Progress {
         for (name, finished) in known.listed() {
             let prior_attempts = known.prior_attempts.get(name);
             let start = start_of(name, finished);
-            let last_attempt = prior_attempts
-                .and_then(|prior_attempts| prior_attempts.keys().next_back())
-                .map(|seq| seq + 1);
+            let last_attempt = prior_attempts.map(|all| attempts_end(all, &[]));
             let last_finished = finished.iter().last().map(|(_, until)| until);
             let until = last_attempt.max(last_finished).unwrap_or(0).min(log.end().seq);
             let from = start.seq;
             let next_unfinished = finished.first_missing(start.seq);
             if from < until && next_unfinished < log.end().seq {
                 first = first.min(start);
-                let unfinished = 0;
-                let position = None;
                 searches.push(Search {
                     name,
                     finished,
@@ -109,11 +121,28 @@ impl Progress {
                     from,
                     until,
                     next_unfinished,
-                    unfinished,
-                    position,
+                    room: moved_max,
+                    attempts_end: prior_attempts
+                        .zip(deferred)
+                        .map_or(0, |(all, deferred)| attempts_end(all, deferred)),
+                    position: None,
                 });
             }
         }
+        Self::search(log, first, searches, deferred.is_none())
+    }
+
+    /// Whether an attempted message lies too far ahead of its channel to become pending.
+    pub(crate) const fn has_left_attempts_out(&self) -> bool {
+        self.has_left_attempts_out
+    }
+
+    fn search<D: Disk>(
+        log: &mut Log<D>,
+        first: Position,
+        mut searches: Vec<Search<'_>>,
+        is_unread: bool,
+    ) -> io::Result<Self> {
         let mut unfinished = Vec::new();
         let end = searches.iter().map(|search| search.until).max().unwrap_or(0);
         // A position must not pass a damaged message, even if readers skip that for now.
@@ -138,7 +167,8 @@ impl Progress {
             }
         })?;
         let positions = searches.iter().filter_map(|it| Some((it.name.clone(), it.position?)));
-        Ok(Self { positions: positions.collect(), unfinished })
+        let has_left_attempts_out = searches.iter().any(Search::has_left_attempts_out);
+        Ok(Self { positions: positions.collect(), unfinished, has_left_attempts_out })
     }
 
     /// Advances the saved state of a channel in the log `id`, but not beyond `end`. Without one,

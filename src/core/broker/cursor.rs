@@ -20,6 +20,8 @@ pub(crate) struct ChannelCursor {
     pub(crate) deferred_ahead: u64,
     /// Below this position the channel may lack deferred publishes, because it was rewound.
     pub(crate) deferred_from: Position,
+    /// Below this position it lacks none, because a seek had its target there.
+    pub(crate) deferred_until: Position,
     /// Messages below this position are a replay, and do not count towards limits.
     pub(crate) new_from: Position,
     /// The seq at which a replay ends. Unlike `new_from`, this is known after a failover too.
@@ -144,13 +146,23 @@ impl ChannelCursor {
         self.next < self.deferred_from
     }
 
+    /// Whether a deferred publish at this unread position has yet to become pending.
+    pub(crate) fn lacks_deferred_at(&self, position: Position) -> bool {
+        (self.deferred_until..self.deferred_from).contains(&position)
+    }
+
+    /// The position up to which all deferred publishes are pending or finished.
+    pub(crate) fn known_end(&self) -> Position {
+        if self.is_behind_deferred() { self.next.max(self.deferred_until) } else { self.end }
+    }
+
     /// The cursor as the journal stores it.
     pub(crate) fn saved(&self) -> SavedCursor {
-        // After a rewind, a start searches the log for deferred publishes from `next` on.
+        // After a rewind, a start searches the log for deferred publishes from `known_end` on.
         let is_behind = self.is_behind_deferred();
         SavedCursor {
             next: self.next,
-            known_end: if is_behind { self.next } else { self.end },
+            known_end: self.known_end(),
             deferred_ahead: if is_behind { 0 } else { self.deferred_ahead },
             jumps: self.jumps.iter().copied().collect(),
         }

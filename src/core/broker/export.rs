@@ -80,6 +80,25 @@ pub(crate) struct Share {
 }
 
 impl Share {
+    /// What a channel needs of a log that keeps its seqs, and has `end` records.
+    pub(crate) fn of_log(channel: &Channel, log_id: LogId, end: u64) -> Self {
+        let mut needed = Ranges::new();
+        // A cursor may stand before deferred publishes that are all finished.
+        if let Some(cursor) = channel.cursors().get(log_id).filter(|it| it.depth() > 0) {
+            let skipped = cursor.jumps.iter().map(|jump| (jump.at, jump.to.seq)).collect();
+            needed.insert(cursor.next.seq, cursor.end.seq);
+            needed = needed.without(&skipped).without(&cursor.elsewhere);
+        }
+        let seq_of = |it: &PendingMessage| (it.log_id == log_id).then_some(it.position.seq);
+        // A consumer may have got a message since the chapter was chosen.
+        for entry in channel.pending().in_flight().sorted() {
+            if let Some(seq) = seq_of(&entry.pending) {
+                needed.insert(seq, seq + 1);
+            }
+        }
+        Self::with_waiting(Ranges::below(end).without(&needed), channel, seq_of)
+    }
+
     /// All but `finished`, and also the copies of the messages that wait in a channel, with their
     /// attempts. `new_seq` finds the copy of a message.
     fn with_waiting(
@@ -159,9 +178,6 @@ impl Export {
     }
 }
 
-/// The most messages with attempts that one export copies.
-const EXPORTED_ATTEMPTS_MAX: usize = 100_000;
-
 /// A copy of single records.
 #[derive(Debug)]
 pub(crate) struct PendingCopy {
@@ -181,11 +197,12 @@ impl PendingCopy {
     pub(crate) fn of<'a>(
         waiting: impl Iterator<Item = &'a PendingMessage>,
         is_ordered: bool,
+        moved_max: usize,
     ) -> Option<Self> {
         let mut all = Vec::from_iter(waiting);
         all.sort_unstable_by_key(|pending| (pending.id, pending.location()));
         let mut attempted = all.iter().enumerate().filter(|(_, pending)| pending.attempts > 0);
-        if !is_ordered && let Some((first_beyond, _)) = attempted.nth(EXPORTED_ATTEMPTS_MAX) {
+        if !is_ordered && let Some((first_beyond, _)) = attempted.nth(moved_max) {
             all.truncate(first_beyond);
         }
         let mut left = Vec::from_iter(all.into_iter().rev().map(PendingMessage::location));
@@ -303,8 +320,9 @@ impl RangeCopy {
 
     /// The old seqs of the deferred publishes that are pending or finished in a channel.
     fn deferred_in(&self, channel: &Channel) -> Ranges {
-        let from = channel.cursors().get(LogId::OWN).map_or(0, |it| it.deferred_from.seq);
-        self.deferred.without(&Ranges::below(from))
+        let cursor = channel.cursors().get(LogId::OWN);
+        let lacking = cursor.map(|it| (it.deferred_until.seq, it.deferred_from.seq));
+        self.deferred.without(&Ranges::from_iter(lacking))
     }
 
     /// The copies that a channel needs.

@@ -633,6 +633,42 @@ fn a_channel_that_is_emptied_before_it_gets_its_chapter_stays_empty() {
     history.finish_all();
 }
 
+#[test]
+fn a_replay_of_a_forgotten_chapter_goes_on_at_another_node_when_its_node_drains() {
+    let mut history = History::new(1);
+    let now = history.now;
+    history.topic = topic(false, false, settings(), now);
+    history.is_ordered = false;
+    let mut batch = Batch::new();
+    for body in ["finished", "requeued", "unread"] {
+        batch.push(body.as_bytes(), 0);
+    }
+    let wakes = &mut Wakes::default();
+    history.topic.lock().publish(&mut batch, &history.ids, now, wakes).unwrap();
+    history.topic.lock().set_exporting(true, now, wakes);
+    assert!(history.write_chapter(|_| {}));
+    history.add_chapters();
+
+    let name = history.chapters[0].name;
+    let mut core = history.topic.lock();
+    core.set_exporting(false, now, wakes);
+    core.empty_channel("b", wakes);
+    core.forget_chapter(name, wakes);
+    let mut ids = Vec::new();
+    let limits = PullLimits { messages_max: 2, bytes_max: 1 << 20 };
+    core.pull("a", BY, limits, now, wakes, &mut |it| ids.push(it.id)).unwrap();
+    assert_eq!(core.forgotten_to_replicate(true, now), [], "consumers answer first");
+    core.finish("a", BY, ids[0], now).unwrap();
+    core.requeue("a", BY, ids[1], DELAY, now, wakes).unwrap();
+    assert_eq!(core.forgotten_to_replicate(false, now), []);
+    assert_eq!(core.forgotten_to_replicate(true, now), [name]);
+
+    let known = core.state_of_forgotten(name).unwrap();
+    let firsts = Vec::from_iter(known.listed().map(|(_, finished)| finished.first_missing(0)));
+    assert_eq!(firsts, [1, 3]);
+    assert_eq!(known.prior_attempts["a"][&1].due, now.wall + DELAY.as_nanos() as i64);
+}
+
 /// Whether a start would discard the chapter of an export that it has interrupted, after `damage`
 /// has got the topic's disk and the names of its segments.
 fn discards_copy(is_paused: bool, damage: impl FnOnce(&MemoryDisk, &[String])) -> bool {

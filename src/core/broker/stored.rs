@@ -540,14 +540,17 @@ impl<D: Disk> StoredTopic<D> {
         let assumed = self.lock().assume_channels(name, &mut known);
         let replay_ends = crate::replay_marks::reopen_replayed(&mut known.channels);
         for channel in replay_ends.keys() {
-            // A crash may have kept the beginning of the replay from the journal.
+            // A crash may have kept the beginning of the replay from the journal. But
+            // without replicas, nothing else has the attempts.
+            self.lock().add_saved_attempts(name, channel, &mut known);
             self.lock().forget_position(name, channel);
         }
 
         let from = self.lock().search_from(name, &known);
         let mut searched = Searched::new(log, from, &known, now)?;
         let positions = self.lock().saved_positions(name);
-        searched.catch_up(&known, &positions)?;
+        let moved_max = self.lock().moved_max();
+        searched.catch_up(&known, &positions, moved_max, now)?;
         let mut core = self.lock();
         let created = core.add_chapter(name, searched, known, now, wakes)?;
         core.resume_replays(name, &replay_ends);

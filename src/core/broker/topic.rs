@@ -19,6 +19,7 @@ pub(crate) mod ending;
 mod export;
 pub(crate) mod failover;
 mod files;
+mod forgotten;
 mod gathered;
 pub(crate) mod gauge;
 pub(crate) mod handover;

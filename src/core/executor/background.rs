@@ -29,7 +29,7 @@ enum Work {
     Close(Chapter),
     /// Detach a chapter and remove its files, because the other nodes have forgotten it.
     Remove(Chapter),
-    /// Give a forgotten chapter replicas again, because its topic retains it.
+    /// Give a forgotten chapter replicas again, because its topic retains or replays it.
     Replicate(Chapter),
 }
 
@@ -62,7 +62,7 @@ impl<H: Host> Executor<'_, H> {
                 self.host().replicator().homes_mut().note_used(topic.name());
             }
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
-            for name in core.retained_to_replicate(self.host().now()) {
+            for name in core.forgotten_to_replicate(self.is_draining(), self.host().now()) {
                 jobs.push(BackgroundJob(Work::Replicate(Chapter::of(topic.name(), name))));
             }
             for (name, role) in core.unneeded_chapters(self.host().now()) {
@@ -115,7 +115,7 @@ impl<H: Host> Executor<'_, H> {
             Work::Restore(chapter) => self.restore_finished(&chapter),
             Work::Remove(chapter) => self.remove(&chapter),
             Work::Replicate(chapter) => {
-                if let Err(error) = self.replicate_retained(&chapter) {
+                if let Err(error) = self.replicate_forgotten(&chapter) {
                     self.host().report_write(&chapter.topic, Some(&error));
                 }
             }

@@ -297,12 +297,11 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Undoes [`forget`](Self::forget) for a chapter whose messages are retained.
-    pub(crate) fn replicate_retained(self, chapter: &Chapter) -> io::Result<()> {
+    /// Undoes [`forget`](Self::forget) for a chapter whose messages are retained or replayed.
+    pub(crate) fn replicate_forgotten(self, chapter: &Chapter) -> io::Result<()> {
         let Some(Place::Forgotten(topic)) = self.places().get(chapter) else { return Ok(()) };
-        let Some(channels) = topic.stored().lock().readers_of_retained(chapter.name()) else {
-            return Ok(());
-        };
+        let known = topic.stored().lock().state_of_forgotten(chapter.name());
+        let Some(KnownChapter { channels, prior_attempts, .. }) = known else { return Ok(()) };
         let factor = self.host().replica_target(topic.name()).factor;
         let state = ChapterState { channels, ..self.host().replicator().own_state(factor) };
         // A start removes a folder that neither has a state nor is named by the journal.
@@ -314,6 +313,7 @@ impl<H: Host> Executor<'_, H> {
             chapter,
             state,
             replica.end(),
+            prior_attempts,
         );
         self.host().wake_driver();
         Ok(())

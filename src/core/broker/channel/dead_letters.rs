@@ -110,7 +110,7 @@ impl Channel {
     ) -> bool {
         let Some(cursor) = self.cursors.get(log_id) else { return false };
         // A deferred publish is pending from its release on, so the cursor only passes it.
-        let is_passed = record.deliver_at != 0 && record.position >= cursor.deferred_from;
+        let is_passed = record.deliver_at != 0 && !cursor.lacks_deferred_at(record.position);
         if is_passed || !cursor.will_read(record.position.seq) {
             return false;
         }

@@ -213,7 +213,7 @@ impl Channel {
         record: &Record<'_>,
         now: Now,
     ) -> bool {
-        if record.position >= cursor.deferred_from {
+        if !cursor.lacks_deferred_at(record.position) {
             // The deferred set has had this message since its release.
             cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
             self.pending.recheck(PendingMessage::new(log_id, record).key);
@@ -326,8 +326,9 @@ impl Channel {
                         ..PendingMessage::new(id, &record)
                     };
                     self.defer(pending, cut.now.due(prior.due, record.timestamp));
-                } else if record.deliver_at != 0 && !is_replayed {
-                    // Nobody has searched this chapter for deferred messages, and this one is due.
+                } else if record.deliver_at != 0 {
+                    // This deferred message is due, and the channel finds it only now. Even in a
+                    // replay it may be unfinished, such as a dead letter that was returned.
                     let due = cut.now.due(record.deliver_at, record.timestamp);
                     self.defer(PendingMessage::new(id, &record), due);
                 } else {
@@ -613,14 +614,16 @@ impl Filling<'_> {
         if let Some(cause) = channel.take_cause_of_unread(pending.id) {
             return channel.set_aside(PendingMessage { turn: Turn::Waits, ..pending }, cause);
         }
-        if channel.is_ordered() && channel.must_wait(&pending, record, self.key_check) {
-            self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
-            return channel
-                .pass(pending, record.deliver_at == 0 && record.position >= cursor.new_from);
-        }
+        let must_wait = channel.is_ordered() && channel.must_wait(&pending, record, self.key_check);
+        // This comes first, because a key queue keeps no due times.
         if prior.due > self.now.wall {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
             return channel.defer(pending, self.now.due(prior.due, record.timestamp));
+        }
+        if must_wait {
+            self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
+            return channel
+                .pass(pending, record.deliver_at == 0 && record.position >= cursor.new_from);
         }
         if has_prior_attempts && channel.has_no_attempt_left(&pending) {
             // Its attempts were made at another node.

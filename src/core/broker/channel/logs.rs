@@ -175,6 +175,16 @@ impl Channel {
         self.is_dirty = true;
     }
 
+    /// Moves to the end of a log in which nothing is left. The journal does not know what other
+    /// nodes have finished, and a forgotten chapter has no state that could tell the next start.
+    pub(crate) fn pass_finished(&mut self, log_id: LogId) {
+        let has_unread = self.cursors.get(log_id).is_some_and(ChannelCursor::has_unread);
+        if has_unread && self.unfinished_in(log_id) == 0 {
+            self.cursors.change(log_id, ChannelCursor::skip_all);
+            self.is_dirty = true;
+        }
+    }
+
     /// Whether the channel has unfinished messages in a log. Drops those that another node
     /// delivers.
     pub(crate) fn needs(&mut self, log_id: LogId) -> bool {
@@ -270,11 +280,14 @@ impl Channel {
         self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| it.location())
     }
 
+    /// The number of unfinished messages in one log.
+    pub(crate) fn unfinished_in(&self, log_id: LogId) -> u64 {
+        self.cursors.get(log_id).map_or(0, ChannelCursor::depth) + self.pending.places().len(log_id)
+    }
+
     /// The number of unfinished messages in the own log and the compacted log.
     pub(crate) fn unreplicated(&self) -> u64 {
-        let unread = self.cursors.get(LogId::OWN).map_or(0, ChannelCursor::depth);
-        let pending = self.pending.places();
-        unread + pending.len(LogId::OWN) + pending.len(LogId::COMPACTED)
+        self.unfinished_in(LogId::OWN) + self.pending.places().len(LogId::COMPACTED)
     }
 
     /// The pending messages of those two logs, except for the ones in flight.
@@ -373,6 +386,12 @@ impl Channel {
     ) {
         let mut cursor = self.cursors.take(log_id).unwrap_or(fresh);
         cursor.go_to(step);
+        let kept = cursor.next..cursor.deferred_until;
+        if !kept.is_empty() {
+            let is_ahead = |it: &PendingMessage| it.log_id == log_id && kept.contains(&it.position);
+            cursor.deferred_ahead =
+                self.pending.iter().filter(|(_, it)| is_ahead(it)).count() as u64;
+        }
         self.cursors.put(log_id, cursor);
     }
 

@@ -59,7 +59,7 @@ impl Channel {
         !cursor.elsewhere.contains(record.position.seq)
             && self.last_merged.replace(stamp) == Some(stamp)
             && record.position.seq < cursor.replay_end
-            && (record.deliver_at == 0 || record.position < cursor.deferred_from)
+            && (record.deliver_at == 0 || cursor.lacks_deferred_at(record.position))
     }
 
     /// Notes that the records of a log before the seq `end` belong to a replay.

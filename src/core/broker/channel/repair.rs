@@ -47,7 +47,7 @@ impl Channel {
                 continue;
             }
             let is_passed = position < cursor.next;
-            if *is_deferred && (is_passed || position >= cursor.deferred_from) {
+            if *is_deferred && (is_passed || !cursor.lacks_deferred_at(position)) {
                 self.defer_publish(&mut cursor, message, now);
             } else if is_passed {
                 self.pending.add_ready(message.pending.clone());

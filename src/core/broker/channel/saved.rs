@@ -103,15 +103,18 @@ impl Channel {
 
     /// The channel's whole state, as the journal has it.
     pub(crate) fn saved(&self, now: Now) -> SavedChannel {
-        // After a rewind, a start searches the log for deferred publishes from `next` on.
+        // After a rewind, a start searches the log for deferred publishes from `known_end` on.
         let is_searched = |pending: &PendingMessage| {
             let cursor = self.cursors.get(pending.log_id);
-            cursor.is_some_and(|it| it.is_behind_deferred() && pending.position >= it.next)
+            cursor.is_some_and(|it| it.is_behind_deferred() && pending.position >= it.known_end())
         };
         let pending = self.pending.iter().filter(|(_, pending)| !is_searched(pending));
         let pending = pending.map(|(slot, pending)| self.saved_message(slot, pending, now));
         let inactive = self.inactive.values().flat_map(|inactive| inactive.pending.iter().copied());
-        self.saved_with(pending.chain(inactive).collect())
+        // A list that grows step by step would need up to three times its size for a moment.
+        let mut all = Vec::with_capacity(self.pending.len() + inactive.clone().count());
+        all.extend(pending.chain(inactive));
+        self.saved_with(all)
     }
 
     fn saved_with(&self, pending: Vec<SavedMessage>) -> SavedChannel {

@@ -99,7 +99,9 @@ impl<D: Disk> Topic<D> {
 
     fn plan_unfinished(&self, bytes_max: u64) -> Option<Messages> {
         let own = &self.logs.own;
-        if let Some(copy) = PendingCopy::of(self.waiting_unreplicated(), self.is_ordered()) {
+        if let Some(copy) =
+            PendingCopy::of(self.waiting_unreplicated(), self.is_ordered(), self.moved_max())
+        {
             Some(Messages::Pending(copy))
         } else if let Some(copy) = RangeCopy::of_unread(self.durable_channels(), bytes_max) {
             Some(Messages::Unread(copy))
@@ -118,7 +120,7 @@ impl<D: Disk> Topic<D> {
         let is_older = |it: &PendingMessage| it.log_id != LogId::OWN || it.position < file.start;
         if self.waiting_unreplicated().any(is_older) {
             let waiting = self.waiting_unreplicated().filter(|it| is_ordered || is_older(it));
-            if let Some(copy) = PendingCopy::of(waiting, is_ordered) {
+            if let Some(copy) = PendingCopy::of(waiting, is_ordered, self.moved_max()) {
                 return Messages::Pending(copy);
             }
         }

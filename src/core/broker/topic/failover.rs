@@ -10,8 +10,8 @@ use std::ops::{ControlFlow, Range};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    ChapterName, Disk, Finished, Found, Log, LogId, Position, PriorAttempts, Ranges, Reader,
-    SavedChapter, SavedCursor, SavedMessage,
+    Attempt, ChapterName, Disk, Finished, Found, Log, LogId, Position, PriorAttempts, Ranges,
+    Reader, SavedChapter, SavedCursor, SavedMessage,
 };
 
 use crate::catch_up::Progress;
@@ -144,15 +144,24 @@ impl<D: Disk> Searched<D> {
         &mut self,
         known: &KnownChapter,
         saved: &BTreeMap<ChannelName, Position>,
+        moved_max: usize,
+        now: Now,
     ) -> io::Result<()> {
-        let Self { log, from, is_unread, positions, .. } = self;
+        let Self { log, from, positions, .. } = self;
         let start = log.start();
         let end = log.end();
-        self.progress =
-            Progress::find(log, known, *is_unread, |name, finished| match saved.get(name) {
-                Some(position) => (*position).clamp(start, end),
-                None => first_unfinished(positions, finished, *from, start..end),
-            })?;
+        let start_of = |name: &ChannelName, finished: &Ranges| match saved.get(name) {
+            Some(position) => (*position).clamp(start, end),
+            None => first_unfinished(positions, finished, *from, start..end),
+        };
+        let deferred = (!self.is_unread).then_some(&self.deferred[..]);
+        self.progress = Progress::find(log, known, deferred, moved_max, start_of)?;
+        // A deferred publish may have failed long before its channel reaches it.
+        if self.is_unread && self.progress.has_left_attempts_out() {
+            self.is_unread = false;
+            self.deferred = DeferredPublish::all_from(LogId::OWN, log, start, now)?;
+            self.progress = Progress::find(log, known, Some(&self.deferred), moved_max, start_of)?;
+        }
         log.go_idle();
         Ok(())
     }
@@ -201,6 +210,11 @@ fn first_unfinished(
 }
 
 impl<D: Disk> Topic<D> {
+    /// See [`OrderLimits::moved_max`](crate::OrderLimits::moved_max).
+    pub(crate) fn moved_max(&self) -> usize {
+        self.settings.order.moved_max
+    }
+
     /// The channels' positions in an inactive chapter, as the journal has them.
     pub(crate) fn saved_positions(&self, name: ChapterName) -> BTreeMap<ChannelName, Position> {
         let Some(id) = self.chapters.inactive_id(name) else { return BTreeMap::new() };
@@ -215,6 +229,26 @@ impl<D: Disk> Topic<D> {
             let replays = replays_of(&known.channels, channel);
             if replays.iter().any(|replay| known.channels[replay] != Ranges::all()) {
                 self.forget_position(name, channel);
+            }
+        }
+    }
+
+    /// Adds the attempts that the journal has for one channel in an inactive chapter to `known`.
+    pub(crate) fn add_saved_attempts(
+        &self,
+        name: ChapterName,
+        channel: &ChannelName,
+        known: &mut KnownChapter,
+    ) {
+        let id = self.chapters.inactive_id(name);
+        let Some(saved) = id.and_then(|id| self.channels.get(channel)?.inactive(id)) else {
+            return;
+        };
+        let prior_attempts = known.prior_attempts.entry(channel.clone()).or_default();
+        for message in saved.pending.iter().filter(|it| it.attempts > 0) {
+            let attempt = Attempt { attempts: message.attempts, due: message.deliver_at };
+            if attempt.is_after(prior_attempts.get(&message.position.seq)) {
+                prior_attempts.insert(message.position.seq, attempt);
             }
         }
     }

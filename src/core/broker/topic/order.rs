@@ -41,6 +41,9 @@ pub struct OrderLimits {
     pub behind: Arc<AtomicU64>,
     /// The number of dedup ids in one topic beyond which the oldest are forgotten.
     pub ids_max: usize,
+    /// The most pending messages of a channel that a move handles at once, unless their order or
+    /// their attempts need more.
+    pub moved_max: usize,
 }
 
 impl Default for OrderLimits {
@@ -50,6 +53,7 @@ impl Default for OrderLimits {
             node_max: 1_000_000,
             behind: Arc::default(),
             ids_max: 1_000_000,
+            moved_max: 200_000,
         }
     }
 }

@@ -190,7 +190,8 @@ impl<'a> Peek<'a> {
                     _ if cursor.elsewhere.contains(record.position.seq) => false,
                     0 => !wants_deferred,
                     due => {
-                        record.position < cursor.deferred_from && (due > now.wall) == wants_deferred
+                        cursor.lacks_deferred_at(record.position)
+                            && (due > now.wall) == wants_deferred
                     }
                 };
                 if is_shown && (self.wants)(record.id, record.body) {

@@ -220,10 +220,7 @@ impl<D: Disk> Topic<D> {
     /// has the most.
     pub fn unfinished_in(&self, name: ChapterName) -> u64 {
         let Some(id) = self.logs.id_of(name) else { return 0 };
-        let of_channels = self.channels.values().map(|channel| {
-            channel.cursors().get(id).map_or(0, ChannelCursor::depth)
-                + channel.pending().places().len(id)
-        });
+        let of_channels = self.channels.values().map(|channel| channel.unfinished_in(id));
         of_channels.max().unwrap_or(0) + self.logs.get(id).map_or(0, TopicLog::backlog)
     }
 
@@ -378,6 +375,9 @@ impl<D: Disk> Topic<D> {
         if let Some(id) = self.logs.id_of(name) {
             self.set_handed_over(name, None, wakes);
             self.set_role(id, Role::LocalOnly);
+            for channel in self.channels.values_mut() {
+                channel.pass_finished(id);
+            }
             if let Some(log) = self.logs.get_mut(id) {
                 log.records.set_replicated(false);
             }

@@ -4,9 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{
-    ChapterName, Disk, Finished, LogId, Position, Ranges, Reader, SegmentInfo,
-};
+use grapevine_storage::{Disk, LogId, Position, SegmentInfo};
 
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::Now;
@@ -101,35 +99,6 @@ impl<D: Disk> Topic<D> {
                 chapter.retain_from(first.seq, high_watermark.seq);
             }
         }
-    }
-
-    /// The chapters that other nodes have forgotten, but should retain. They were finished before
-    /// the topic had a retention, or under release 0.2.0.
-    pub fn retained_to_replicate(&mut self, now: Now) -> Vec<ChapterName> {
-        if !self.retains_in_chapters() {
-            return Vec::new();
-        }
-        let mut names = Vec::new();
-        for id in self.logs.oldest_first(|_, log| log.role() == Some(Role::LocalOnly)) {
-            let end = self.end_of(id);
-            // A replay that is under way ends first.
-            if self.floor(id) >= end && self.retained_from(id, end, now) < end {
-                names.extend(self.logs.get(id).and_then(|log| Some(log.chapter.as_ref()?.name)));
-            }
-        }
-        names
-    }
-
-    /// The readers for the new state of a forgotten chapter that gets replicas again. Its channels
-    /// have finished all records.
-    pub fn readers_of_retained(&self, name: ChapterName) -> Option<Finished> {
-        let log = self.logs.get(self.logs.id_of(name)?)?;
-        let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
-        let finished = Ranges::below(log.records.end().seq);
-        let mut entries = Finished::from_iter(durable.map(|it| (Reader::of(it), finished.clone())));
-        entries.insert(Reader::Retention, Ranges::below(log.records.start().seq));
-        entries.extend(log.chapter.as_ref()?.replays.all_finished());
-        (log.role() == Some(Role::LocalOnly)).then_some(entries)
     }
 
     /// Number of finished messages that only retention keeps, and that no replica has.

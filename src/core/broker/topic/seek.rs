@@ -89,6 +89,8 @@ pub(crate) struct Step {
     to: Position,
     /// The target of the seek. It is after `to` if the channel has yet to read up to it.
     target: Position,
+    /// The pending messages before this position stay as they are, unless the seek drops.
+    kept_until: Position,
     next: Position,
     end: Position,
     /// The records that the channel does not get again.
@@ -234,7 +236,8 @@ impl<D: Disk> Topic<D> {
         for (_, pending) in channel.pending().iter() {
             let step = steps.get(&pending.log_id);
             if steps.is_empty() || seek.keeps(pending, step) {
-                waiting += 1;
+                // One that lies ahead of the cursor was counted with the unread ones.
+                waiting += u64::from(step.is_none_or(|it| pending.position < it.to));
             } else {
                 dropped += u64::from(step.is_none_or(|it| pending.position < it.to.min(it.next)));
             }
@@ -352,9 +355,16 @@ impl<D: Disk> Topic<D> {
             let may_have_finished_deferred =
                 target < end && cursor.is_some_and(|cursor| cursor.deferred_ahead > 0);
             if seek.drops {
-                steps.insert(id, Step { to: target, target, next, end, repeats });
+                steps.insert(
+                    id,
+                    Step { to: target, target, kept_until: target, next, end, repeats },
+                );
             } else if has_finished_any || may_have_finished_deferred {
-                steps.insert(id, Step { to: target.min(next), target, next, end, repeats });
+                let kept_until = target.min(cursor.map_or(end, ChannelCursor::known_end));
+                steps.insert(
+                    id,
+                    Step { to: target.min(next), target, kept_until, next, end, repeats },
+                );
             }
         }
         steps
@@ -366,7 +376,7 @@ impl Seek {
     /// after the target are read from the log again.
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match (step, self.coverage) {
-            (Some(step), _) => !self.drops && pending.position < step.to,
+            (Some(step), _) => !self.drops && pending.position < step.kept_until,
             (None, Coverage::AllLogs) => !(self.drops && self.target.is_after(pending.stamp())),
             (None, Coverage::Chapter(_)) => true,
         }
@@ -381,6 +391,7 @@ impl ChannelCursor {
         self.skip_all();
         self.next = step.to;
         self.deferred_from = step.end;
+        self.deferred_until = step.kept_until;
         self.reported_until = self.reported_until.min(step.to.seq);
 
         // The other nodes still have these records as finished. They learn of a replay by its mark.
@@ -542,6 +553,32 @@ mod tests {
         let waits = Target::Id(got[0].0 + 1);
         crate::edge_tests::seek(&mut topic, Seek::new(waits, false), now);
         assert_eq!(drain(&mut topic, "c", now), ["waits", "deferred"]);
+    }
+
+    #[test]
+    fn a_deferred_publish_between_the_channel_and_the_target_keeps_its_delay() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        channel(&mut topic, "c");
+        consumer(&mut topic, "c", BY, 10);
+        let now = later(NOW, MINUTE);
+        let wakes = &mut Wakes::default();
+        let mut batch = Batch::new();
+        for (body, deliver_at) in [("first", 0), ("waits", 0), ("fails", now.wall), ("last", 0)] {
+            batch.push(body.as_bytes(), deliver_at);
+        }
+        topic.publish(&mut batch, &IdSource::new(1, 0), NOW, wakes).expect("writes");
+        let limits = crate::PullLimits { messages_max: 2, bytes_max: 1 << 20 };
+        let mut ids = Vec::new();
+        topic.pull("c", BY, limits, now, wakes, &mut |it| ids.push(it.id)).expect("reads");
+        topic.finish("c", BY, ids[0], now).expect("in flight");
+        topic.requeue("c", BY, ids[1], MINUTE, now, wakes).expect("in flight");
+
+        let moved =
+            crate::edge_tests::seek(&mut topic, Seek::new(Target::Id(ids[1] + 1), false), now);
+        assert_eq!(moved, Moved { again: 0, dropped: 0, waiting: 3 });
+        assert_eq!(topic.channels["c"].unfinished(), 3);
+        assert_eq!(drain(&mut topic, "c", now), ["waits", "last"]);
+        assert_eq!(drain(&mut topic, "c", later(now, MINUTE)), ["fails"]);
     }
 
     #[test]

@@ -30,18 +30,22 @@ impl Replicator {
         }
     }
 
-    /// Becomes the primary of a chapter that all nodes had forgotten, for its retained messages.
-    /// Its records up to `end` and its `state` are synced.
+    /// Becomes the primary of a chapter that all nodes had forgotten, for its retained or replayed
+    /// messages. Its records up to `end` and its `state` are synced.
     pub fn add_retained(
         &mut self,
         now: Moment,
         chapter: &Chapter,
         state: ChapterState,
         end: Position,
+        prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
     ) {
         // Another node may have brought it back meanwhile.
         if !self.replicas.contains_key(chapter) {
             self.found(now, chapter.clone(), state, end);
+            for (channel, prior_attempts) in prior_attempts {
+                self.replicas[chapter].join_attempts(&channel, prior_attempts);
+            }
             self.begin_term(now, chapter, "it needs replicas again");
         }
     }

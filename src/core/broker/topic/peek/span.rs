@@ -1,7 +1,7 @@
 //! The records of one log that a search has yet to read.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use grapevine_storage::{Disk, Log, LogId, Position, Ranges, Record};
@@ -22,8 +22,8 @@ pub(super) struct Span {
     until: u64,
     /// Records that other nodes have finished.
     elsewhere: Arc<Ranges>,
-    /// From this seq on, deferred publishes are among the channel's pending messages.
-    pending_from: u64,
+    /// Outside these seqs, deferred publishes are among the channel's pending messages.
+    not_pending: Range<u64>,
     /// The first record that may still be deferred, and the seq after the last one.
     first_deferred: Position,
     deferred_until: u64,
@@ -39,7 +39,7 @@ impl Span {
             next: cursor.next,
             until: cursor.end.seq,
             elsewhere: Arc::new(cursor.elsewhere.clone()),
-            pending_from: cursor.deferred_from.seq,
+            not_pending: cursor.deferred_until.seq..cursor.deferred_from.seq,
             first_deferred: cursor.next,
             deferred_until: cursor.deferred_from.seq,
             shown_id: |id, _| id,
@@ -61,7 +61,7 @@ impl Span {
             next: log.high_watermark,
             until: log.records.end().seq,
             elsewhere: Arc::default(),
-            pending_from: u64::MAX,
+            not_pending: 0..u64::MAX,
             first_deferred: log.deferred.first().map(|it| it.pending.position).unwrap_or_default(),
             deferred_until: log.deferred.last().map_or(0, |it| it.pending.position.seq + 1),
             shown_id,
@@ -125,7 +125,7 @@ impl Span {
 
     fn message_of(&self, record: &Record<'_>, now: Now) -> Option<(MessageState, Seen)> {
         let seq = record.position.seq;
-        let is_pending = record.deliver_at != 0 && seq >= self.pending_from;
+        let is_pending = record.deliver_at != 0 && !self.not_pending.contains(&seq);
         if is_pending || self.elsewhere.contains(seq) {
             return None;
         }
