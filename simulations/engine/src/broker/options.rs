@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{Policies, Rules};
+use grapevine_broker::{OrderLimits, Policies, Rules};
 use grapevine_replication::{Config, ReplicaTarget};
 use grapevine_storage::Mode;
 
@@ -15,6 +15,9 @@ use crate::rng::Domain;
 
 /// Size of a file of a named topic. As at a real node, a chapter then lasts for minutes.
 const NAMED_SEGMENT_BYTES: u64 = 32 * 1024;
+
+/// With `everything`, every second node has small limits, so that a short run passes them.
+const MOVED_MAX: usize = 3;
 
 impl Brokers {
     /// The settings of node `index`'s broker.
@@ -39,6 +42,10 @@ impl Brokers {
                 options.segment_bytes_max
             } else {
                 NAMED_SEGMENT_BYTES
+            },
+            order: match self.workers.is_some() && index.is_multiple_of(2) {
+                true => OrderLimits { moved_max: MOVED_MAX, ..options.order },
+                false => OrderLimits::default(),
             },
             later_policies: self.later_policies(),
             policies: Arc::clone(named.policies()),
@@ -85,6 +92,7 @@ impl Brokers {
             segment_bytes_max,
             msg_timeout: self.plan.msg_timeout,
             named_topics: Vec::new(),
+            order: OrderLimits { channel_max: super::order::BEHIND_MAX, ..OrderLimits::default() },
             policies: match retains_at_start {
                 true => policies_with(Some(replays.retention)),
                 false => policies_with(self.rules.retention),

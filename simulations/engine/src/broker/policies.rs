@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_broker::{
     Backoff, DeadLetter, Fields, MessageState, Now, Overflow, Pattern, PeekLimits, Pointer,
-    Policies, Policy, Rules, Topic, Wakes,
+    Policies, Policy, Rules, Scope, Topic, Wakes,
 };
 use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 
@@ -21,7 +21,10 @@ use crate::plan::{BrokerPlan, HomePolicy, QueuePolicy};
 pub(crate) fn of_plan(plan: &BrokerPlan) -> Rules {
     let rules = plan.homes.map_or_else(|| rules(plan.policy), of_homes);
     let jobs = plan.jobs;
+    let throttles = jobs.max_rate > 0 || jobs.max_in_flight > 0;
     Rules {
+        // Limits would give the topics homes, which only a scenario with `homes` runs and checks.
+        scope: (throttles && plan.homes.is_none()).then_some(Scope::Node),
         retention: plan
             .has_weeks()
             .then(|| plan.week * super::year::RETENTION_WEEKS)

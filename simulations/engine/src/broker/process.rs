@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{
-    DeadLetter, IdSource, Now, OrderLimits, PublishError, Settings, StoredTopic, Topic, Waited,
-    Wakes,
+    DeadLetter, IdSource, Now, PublishError, Settings, StoredTopic, Topic, Waited, Wakes,
 };
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment};
@@ -113,10 +112,7 @@ impl Process {
             Mode::WriteBehind { messages_max } => messages_max,
             Mode::WriteThrough | Mode::MemoryOnly => 10_000,
         };
-        let order = match options.named_topics.is_empty() {
-            true => OrderLimits { channel_max: super::order::BEHIND_MAX, ..OrderLimits::default() },
-            false => OrderLimits::default(),
-        };
+        let order = options.order.clone();
         let settings = Settings {
             mem_queue_size,
             msg_timeout_max: MSG_TIMEOUT_MAX,

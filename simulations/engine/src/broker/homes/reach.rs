@@ -110,6 +110,14 @@ impl HomeViews {
         for &node in &observed.missing {
             self.views.entry(LocalTopic { node, ..at }).and_modify(|it| it.missed_at = Some(now));
         }
+        if observed.role.is_home() {
+            // A home that is still gathering names nobody as missing, but takes chapters over.
+            for (other, view) in &mut self.views {
+                if other.topic == at.topic && other.node != at.node && view.observed.delivers() {
+                    view.missed_at = Some(now);
+                }
+            }
+        }
         let view = self.views.entry(at).or_default();
         let before = view.observed.role;
         let is_new_home = !before.is_home() && !observed.is_closing();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{FileOptions, Policies};
+use grapevine_broker::{FileOptions, OrderLimits, Policies};
 use grapevine_hooks::mutant;
 use grapevine_storage::{LogOptions, Mode};
 
@@ -23,6 +23,8 @@ pub(crate) struct Options {
     pub(crate) msg_timeout: Duration,
     /// The node's bits of message ids.
     pub(crate) id_bits: u16,
+    /// The limits of key queues and of moves.
+    pub(crate) order: OrderLimits,
     /// The policies of all queues.
     pub(crate) policies: Arc<Policies>,
     /// The policies that replace them when an operator sets any.

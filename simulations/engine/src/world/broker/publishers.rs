@@ -69,7 +69,8 @@ impl World<'_> {
         let LocalTopic { node: index, topic } = local;
         let Messages { batch, numbers, ids } = messages;
         let now = self.broker_now(index);
-        let is_refused = is_draining(b, index);
+        // A node refuses these before it asks the executor; see `src/node/topic/publisher.rs`.
+        let is_refused = b.hosts[index].is_draining;
         b.hosts[index].syncs.published(topic, self.now);
         let published = self.on_topic(b, index, topic, |machine, topic| {
             if is_refused { None } else { store(machine, topic, batch, false).ok() }
@@ -347,15 +348,6 @@ pub(super) fn store(
     topic.appended(batch.len() as u64);
     let durability = Durability::new(&topic.lock(), batch, at, handle.waiters());
     Ok(Published { at, chapter, durability })
-}
-
-/// Whether a node refuses publishes before it asks the executor; see `src/node/topic/publisher.rs`.
-fn is_draining(b: &Brokers, index: usize) -> bool {
-    match b.hosts[index].leaving {
-        Leaving::No => false,
-        Leaving::Drains => true,
-        Leaving::Stops => !b.plan.drain_on_stop.is_zero(),
-    }
 }
 
 /// The earliest end of a deferral until `deliver_at`, if that is still to come.

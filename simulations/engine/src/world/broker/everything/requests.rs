@@ -60,7 +60,12 @@ impl World<'_> {
         let scope = (!draw.chance(5, TOPIC_SHARE)).then_some(channel);
         match chosen[draw.pick(4, chosen.len())] {
             Operation::ReturnLetters => self.return_letters(b, at, channel),
-            Operation::MakeLetter => self.make_letter(b, at, channel, draw),
+            Operation::MakeLetter => {
+                self.make_letter(b, at, channel, draw);
+                // A node stores the letter before it answers. The first call only finds it.
+                self.check_policies(b, at.node, at.topic)?;
+                self.check_policies(b, at.node, at.topic)?;
+            }
             Operation::Pause => {
                 self.ask(b, at, scope, Request::Pause, "pause")?;
                 let resume = BrokerEvent::Resume { topic: at.topic, channel: scope };
