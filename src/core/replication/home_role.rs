@@ -96,6 +96,24 @@ pub struct HomeChange {
     pub highest_id: u64,
 }
 
+impl std::fmt::Display for HomeChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let moves = self.action != PendingAction::None;
+        f.write_str(match self.role {
+            HomeRole::Follows(home) => {
+                return write!(f, "follows {home}, which has the last claim");
+            }
+            HomeRole::NoHome => "works alone, because the policies ask for no home",
+            HomeRole::Unknown => "waits, because it knows of no home that runs",
+            HomeRole::Gathers => "is the home, and waits for what the other nodes have",
+            HomeRole::StoresOnly if moves => "only stores, because the home is about to move",
+            HomeRole::StoresOnly => "only stores, because a node has not handed over yet",
+            HomeRole::Serves if moves => "serves, and copies its messages to the next home",
+            HomeRole::Serves => "serves as the home",
+        })
+    }
+}
+
 impl HomeChange {
     /// What holds for a topic that needs a home, until the first change.
     pub const FIRST: Self = Self {

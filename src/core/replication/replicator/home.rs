@@ -215,12 +215,7 @@ impl Replicator {
             let unheard_since = self.unheard_since(now, &topic);
             let change = self.homes.conclude_review(now, &topic, review, unheard_since);
             if let Some(change) = change {
-                decision!(
-                    self.me,
-                    "topic {topic}: the role is {:?}, and the next action {:?}",
-                    change.role,
-                    change.action
-                );
+                decision!(self.me, "topic {topic}: this node {change}");
                 self.outputs.push_back(Output::HomeChanged { topic, change });
             }
         }
