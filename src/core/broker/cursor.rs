@@ -16,7 +16,10 @@ pub(crate) struct ChannelCursor {
     pub(crate) end: Position,
     /// Ranges above `next` that the channel skips (emptied, dropped when full, or given up).
     pub(crate) jumps: Jumps,
-    /// Deferred publishes at or above `next`, which are not counted as waiting.
+    /// Jobs that had failed before a seek went back over them. They have stayed pending, so the
+    /// cursor passes their records as it passes deferred publishes.
+    pub(crate) kept: Ranges,
+    /// The records of both kinds at or above `next`, which are not counted as waiting.
     pub(crate) deferred_ahead: u64,
     /// Below this position the channel may lack deferred publishes, because it was rewound.
     pub(crate) deferred_from: Position,
@@ -24,8 +27,6 @@ pub(crate) struct ChannelCursor {
     pub(crate) deferred_until: Position,
     /// Messages below this position are a replay, and do not count towards limits.
     pub(crate) new_from: Position,
-    /// The seq at which a replay ends. Unlike `new_from`, this is known after a failover too.
-    pub(crate) replay_end: u64,
     pub(crate) oldest: Option<Head>,
     /// Messages that are finished at other nodes.
     pub(crate) elsewhere: Ranges,
@@ -55,7 +56,7 @@ impl ChannelCursor {
 
     /// Whether the next record belongs to a replay.
     pub(crate) const fn is_replaying(&self) -> bool {
-        self.next.seq < self.replay_end && self.has_unread()
+        self.next.seq < self.new_from.seq && self.has_unread()
     }
 
     /// Whether the log has records that the channel has not passed.
@@ -104,6 +105,7 @@ impl ChannelCursor {
         (self.next.seq..self.end.seq).contains(&seq)
             && !self.elsewhere.contains(seq)
             && !self.jumps.contains(seq)
+            && !self.kept.contains(seq)
     }
 
     /// Skips the one record between `at` and `to`, wherever it is among the unread ones.
@@ -163,7 +165,11 @@ impl ChannelCursor {
         SavedCursor {
             next: self.next,
             known_end: self.known_end(),
-            deferred_ahead: if is_behind { 0 } else { self.deferred_ahead },
+            deferred_ahead: if is_behind {
+                self.kept.count(self.next.seq, u64::MAX)
+            } else {
+                self.deferred_ahead
+            },
             jumps: self.jumps.iter().copied().collect(),
         }
     }

@@ -233,6 +233,8 @@ impl PendingCopy {
     /// Drops the originals from a channel. A damaged one could not have been delivered either.
     pub(crate) fn drop_from(&self, channel: &mut Channel) {
         channel.drop_waiting(|pending| self.seqs.contains_key(&pending.location()));
+        // Otherwise the originals of deferred publishes would stay ahead of it, for a replay.
+        channel.pass_finished(LogId::OWN);
     }
 }
 
@@ -318,11 +320,15 @@ impl RangeCopy {
         Some(Ranges::from_iter([(cursor.next.seq, self.read.end.seq)]).without(&skipped))
     }
 
-    /// The old seqs of the deferred publishes that are pending or finished in a channel.
+    /// The old seqs that are pending or finished ahead of a channel, such as deferred publishes.
     fn deferred_in(&self, channel: &Channel) -> Ranges {
         let cursor = channel.cursors().get(LogId::OWN);
         let lacking = cursor.map(|it| (it.deferred_until.seq, it.deferred_from.seq));
-        self.deferred.without(&Ranges::from_iter(lacking))
+        let mut passed = self.deferred.without(&Ranges::from_iter(lacking));
+        if let Some(cursor) = cursor {
+            passed.union(&cursor.kept);
+        }
+        passed
     }
 
     /// The copies that a channel needs.

@@ -335,7 +335,9 @@ impl KeyQueues {
     /// message's id and attempts, the queue's length, and its first message. Queues behind a
     /// redelivered message come first, then the longest.
     pub(crate) fn longest(&self, count: usize) -> Vec<((u64, u16), usize, &PendingMessage)> {
-        let busy = self.by_key.values().filter(|queue| queue.turns > 0);
+        // After a start, messages share a queue until their keys are read.
+        let known = self.by_key.iter().filter(|(key, _)| **key != UNKNOWN_KEY);
+        let busy = known.map(|(_, queue)| queue).filter(|queue| queue.turns > 0);
         let mut all = Vec::from_iter(
             busy.filter_map(|it| Some((it.current, it.waiting.len(), it.waiting.front()?))),
         );

@@ -26,6 +26,7 @@ use grapevine_storage::{
     write_backlog_mark,
 };
 
+use crate::topic::failover::find_record;
 use crate::topic::recovery::missing;
 use crate::{
     BatchEnd, Deleted, Forgotten, KnownChapter, Missing, Now, PublishError, ReplicationHandle,
@@ -538,8 +539,10 @@ impl<D: Disk> StoredTopic<D> {
     ) -> io::Result<Vec<ChannelName>> {
         self.recall_chapter(name, &mut log, now)?;
         let assumed = self.lock().assume_channels(name, &mut known);
-        let replay_ends = crate::replay_marks::reopen_replayed(&mut known.channels);
-        for channel in replay_ends.keys() {
+        let mut replay_ends = Vec::new();
+        for (channel, end) in &crate::replay_marks::reopen_replayed(&mut known.channels) {
+            let end = if *end < log.end().seq { find_record(&mut log, *end)? } else { log.end() };
+            replay_ends.push((channel.clone(), end));
             // A crash may have kept the beginning of the replay from the journal. But
             // without replicas, nothing else has the attempts.
             self.lock().add_saved_attempts(name, channel, &mut known);

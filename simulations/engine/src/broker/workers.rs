@@ -259,13 +259,11 @@ impl WorkerLedger {
     /// tells whether an operator can still find it in its channel.
     pub(crate) fn all_ended(&self, is_waiting: impl Fn(u64, u32) -> bool) -> Result<(), Violation> {
         let unseen = Job::default();
-        for (&number, published) in
-            self.messages.iter().filter(|(_, it)| it.last_stored_at < u64::MAX)
-        {
+        for (&number, _) in self.messages.iter().filter(|(_, it)| it.last_stored_at < u64::MAX) {
             for channel in 0..self.channels {
                 let job = self.jobs.get(&(number, channel)).unwrap_or(&unseen);
-                let may_be_dropped = self.may_be_dropped_on_request(number, channel)
-                    || self.may_expire(published, channel, job);
+                let may_be_dropped =
+                    self.may_be_dropped_on_request(number, channel) || self.may_expire(job);
                 if !job.has_ended && !may_be_dropped && !is_waiting(number, channel) {
                     let is_returned = job.returned_at.is_some();
                     let what =
@@ -287,17 +285,12 @@ impl WorkerLedger {
 
     /// Whether `message_ttl` or `drop_oldest` may drop a job. They spare one that was requeued, or
     /// returned from the dead letters.
-    fn may_expire(&self, published: &Published, channel: u32, job: &Job) -> bool {
+    fn may_expire(&self, job: &Job) -> bool {
         let drops = |rules: &Rules| {
             rules.message_ttl.is_some() || rules.overflow == Some(Overflow::DropOldest)
         };
         let is_remembered = |history: &History| {
-            let is_replayed = |it: Requeue| {
-                self.requests.may_replay(channel, published.last_stored_at, it.of.began_at)
-            };
-            !self.has_had_fault
-                && !history.was_moved_running
-                && history.requeue.is_some_and(|it| !is_replayed(it))
+            !self.has_had_fault && !history.was_moved_running && history.requeue.is_some()
         };
         self.policies.iter().any(drops)
             && job.returned_at.is_none()

@@ -188,6 +188,11 @@ impl Channel {
             return true;
         }
 
+        if !cursor.kept.is_empty() && cursor.kept.contains(record.position.seq) {
+            self.pass_pending(log_id, cursor, record);
+            return true;
+        }
+
         // Compaction has moved this message, so the channel has it already. Outside a replay, a
         // record of another node may have the same id and be another message.
         let may_be_compacted = !log_id.is_chapter() || record.position < cursor.new_from;
@@ -204,6 +209,12 @@ impl Channel {
         self.skip_deferred(log_id, cursor, record, now)
     }
 
+    /// Notes that the cursor has reached a message that became pending before.
+    fn pass_pending(&mut self, log_id: LogId, cursor: &mut ChannelCursor, record: &Record<'_>) {
+        cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
+        self.pending.recheck(PendingMessage::new(log_id, record).key);
+    }
+
     /// Skips a deferred publish that was read from the log. Returns `false` if it must be delivered
     /// at once, because the channel was rewound and the delay is over.
     fn skip_deferred(
@@ -215,8 +226,7 @@ impl Channel {
     ) -> bool {
         if !cursor.lacks_deferred_at(record.position) {
             // The deferred set has had this message since its release.
-            cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
-            self.pending.recheck(PendingMessage::new(log_id, record).key);
+            self.pass_pending(log_id, cursor, record);
             return true;
         }
         if record.deliver_at <= now.wall {

@@ -59,7 +59,8 @@ impl Channel {
     ) {
         let mut pending = publish.pending.clone();
         let mut due = publish.due.after_step(now);
-        if cursor.elsewhere.contains(pending.position.seq) {
+        let seq = pending.position.seq;
+        if cursor.elsewhere.contains(seq) || cursor.kept.contains(seq) {
             return;
         }
         if let Some(prior) = cursor.prior_attempts.remove(&pending.position.seq) {
@@ -386,13 +387,35 @@ impl Channel {
     ) {
         let mut cursor = self.cursors.take(log_id).unwrap_or(fresh);
         cursor.go_to(step);
-        let kept = cursor.next..cursor.deferred_until;
-        if !kept.is_empty() {
-            let is_ahead = |it: &PendingMessage| it.log_id == log_id && kept.contains(&it.position);
-            cursor.deferred_ahead =
-                self.pending.iter().filter(|(_, it)| is_ahead(it)).count() as u64;
-        }
         self.cursors.put(log_id, cursor);
+    }
+
+    /// Lets the cursors pass the messages that a seek to `targets` has left pending ahead of them.
+    pub(crate) fn note_kept(&mut self, targets: &BTreeMap<LogId, Position>) {
+        if self.is_ordered() {
+            // The older messages of their keys must come first.
+            let is_replayed =
+                |it: &PendingMessage| targets.get(&it.log_id).is_some_and(|at| it.position >= *at);
+            for pending in self.drop_waiting(is_replayed) {
+                self.pending.add_behind(pending);
+            }
+        }
+
+        let is_ahead = |it: &PendingMessage| {
+            let cursor = self.cursors.get(it.log_id).filter(|_| targets.contains_key(&it.log_id));
+            cursor.is_some_and(|cursor| it.position >= cursor.next)
+        };
+        let ahead = self.pending.iter().filter(|(_, it)| is_ahead(it));
+        let mut ahead = Vec::from_iter(ahead.map(|(_, it)| (it.log_id, it.position.seq)));
+        ahead.sort_unstable();
+        for &log_id in targets.keys() {
+            let of_log = ahead.iter().filter(|(id, _)| *id == log_id);
+            let kept = Ranges::from_iter(of_log.map(|&(_, seq)| (seq, seq + 1)));
+            self.cursors.change(log_id, |cursor| {
+                cursor.kept.union(&kept);
+                cursor.deferred_ahead = cursor.kept.count(cursor.next.seq, u64::MAX);
+            });
+        }
     }
 
     /// Forgets the pending messages, except for those that `keeps` selects. Of these, the ones in

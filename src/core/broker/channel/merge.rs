@@ -4,7 +4,7 @@
 //! the space to copy the whole file, a consumer gave the message back after that copy, or release
 //! 0.2.0 made it. The two records then follow each other, and a replay delivers only the first.
 
-use grapevine_storage::{Disk, LogId, Record};
+use grapevine_storage::{Disk, LogId, Position, Record};
 
 use super::Channel;
 use crate::clock::Stamp;
@@ -58,13 +58,14 @@ impl Channel {
         let stamp = Stamp::of(record);
         !cursor.elsewhere.contains(record.position.seq)
             && self.last_merged.replace(stamp) == Some(stamp)
-            && record.position.seq < cursor.replay_end
+            && record.position < cursor.new_from
+            && !cursor.kept.contains(record.position.seq)
             && (record.deliver_at == 0 || cursor.lacks_deferred_at(record.position))
     }
 
-    /// Notes that the records of a log before the seq `end` belong to a replay.
-    pub(crate) fn resume_replay(&mut self, log_id: LogId, end: u64) {
-        self.cursors.change(log_id, |cursor| cursor.replay_end = end);
+    /// Notes that the records of a log before `end` belong to a replay, and so do not expire.
+    pub(crate) fn resume_replay(&mut self, log_id: LogId, end: Position) {
+        self.cursors.change(log_id, |cursor| cursor.new_from = end.min(cursor.end));
     }
 
     /// Lets a new replay begin with any message.

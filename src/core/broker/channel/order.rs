@@ -260,9 +260,14 @@ impl Channel {
             pending.bytes = bytes;
             if pending.attempts == 0 && record.deliver_at == 0 {
                 // A compacted log also has dead letters that were returned, and these do not
-                // expire.
-                pending.turn =
-                    if pending.log_id.is_compacted() { Turn::Passed } else { Turn::Fresh };
+                // expire. Neither does a replay.
+                let cursor = self.cursors.get(pending.log_id);
+                let is_replayed = cursor.is_some_and(|it| pending.position < it.new_from);
+                pending.turn = if pending.log_id.is_compacted() || is_replayed {
+                    Turn::Passed
+                } else {
+                    Turn::Fresh
+                };
             }
             if key_check.is_outdated(&record) {
                 self.pending.merge_queues_until(pending.id);

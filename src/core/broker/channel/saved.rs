@@ -106,7 +106,11 @@ impl Channel {
         // After a rewind, a start searches the log for deferred publishes from `known_end` on.
         let is_searched = |pending: &PendingMessage| {
             let cursor = self.cursors.get(pending.log_id);
-            cursor.is_some_and(|it| it.is_behind_deferred() && pending.position >= it.known_end())
+            cursor.is_some_and(|it| {
+                it.is_behind_deferred()
+                    && pending.position >= it.known_end()
+                    && !it.kept.contains(pending.position.seq)
+            })
         };
         let pending = self.pending.iter().filter(|(_, pending)| !is_searched(pending));
         let pending = pending.map(|(slot, pending)| self.saved_message(slot, pending, now));
@@ -253,6 +257,12 @@ impl Channel {
             }
             // `elsewhere` counts the deferred publishes that are finished.
             cursor.deferred_ahead += u64::from(!finished.is_empty() && seq >= cursor.next.seq);
+            // Only a deferred publish that has never come is sure to be passed without this.
+            if seq >= cursor.next.seq
+                && (pending.attempts > 0 || pending.deliver_at == 0 || seq >= saved.known_end.seq)
+            {
+                cursor.kept.insert(seq, seq + 1);
+            }
             let prior = cursor.prior_attempts.remove(&seq).unwrap_or_default();
             if prior
                 .is_after(Some(&Attempt { attempts: pending.attempts, due: pending.deliver_at }))

@@ -169,7 +169,7 @@ impl<D: Disk> Searched<D> {
 
 /// The position of the record `seq`, or of the damage that has destroyed it. It reads one file up
 /// to that place.
-pub(super) fn find_record<D: Disk>(log: &mut Log<D>, seq: u64) -> io::Result<Position> {
+pub(crate) fn find_record<D: Disk>(log: &mut Log<D>, seq: u64) -> io::Result<Position> {
     let firsts = log.segments().into_iter().map(|segment| segment.first);
     let mut found =
         firsts.take_while(|first| first.seq <= seq).last().unwrap_or_default().max(log.start());

@@ -188,6 +188,7 @@ impl<'a> Peek<'a> {
                 self.count_read(record.body.len() + 1);
                 let is_shown = match record.deliver_at {
                     _ if cursor.elsewhere.contains(record.position.seq) => false,
+                    _ if cursor.kept.contains(record.position.seq) => false,
                     0 => !wants_deferred,
                     due => {
                         cursor.lacks_deferred_at(record.position)

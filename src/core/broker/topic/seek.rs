@@ -287,15 +287,16 @@ impl<D: Disk> Topic<D> {
                 channel.wake_for(channel.waiting(), wakes);
             }
         }
+        channel.note_kept(&steps.iter().map(|(&id, step)| (id, step.target)).collect());
         channel.forget_last_replayed();
         channel.expire(now, wakes);
         self.next_due = self.next_due.min(channel.next_due());
         Some(moved)
     }
 
-    /// Lets channels go on with their replays of a chapter that was just added. `ends` has the seq
-    /// at which each of them ends.
-    pub(crate) fn resume_replays(&mut self, name: ChapterName, ends: &BTreeMap<ChannelName, u64>) {
+    /// Lets channels go on with their replays of a chapter that was just added. `ends` says
+    /// where each of them ends.
+    pub(crate) fn resume_replays(&mut self, name: ChapterName, ends: &[(ChannelName, Position)]) {
         let Some(id) = self.logs.id_of(name) else { return };
         for (channel, end) in ends {
             if let Some(channel) = self.channels.get_mut(channel) {
@@ -373,10 +374,11 @@ impl<D: Disk> Topic<D> {
 
 impl Seek {
     /// Whether a message stays pending. `step` is the channel's move in the message's log. Messages
-    /// after the target are read from the log again.
+    /// after the target are read from the log again, unless they have attempts to keep.
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match (step, self.coverage) {
-            (Some(step), _) => !self.drops && pending.position < step.kept_until,
+            (Some(step), _) if self.drops && pending.position < step.target => false,
+            (Some(step), _) => pending.position < step.kept_until || pending.attempts > 0,
             (None, Coverage::AllLogs) => !(self.drops && self.target.is_after(pending.stamp())),
             (None, Coverage::Chapter(_)) => true,
         }
@@ -386,7 +388,6 @@ impl Seek {
 impl ChannelCursor {
     pub(crate) fn go_to(&mut self, step: &Step) {
         self.new_from = self.new_from.max(self.next);
-        self.replay_end = self.replay_end.max(self.next.seq);
         self.end = step.end;
         self.skip_all();
         self.next = step.to;
@@ -397,6 +398,7 @@ impl ChannelCursor {
         // The other nodes still have these records as finished. They learn of a replay by its mark.
         let replayed = Ranges::from_iter([(step.target.seq, u64::MAX)]);
         self.elsewhere = self.elsewhere.without(&replayed);
+        self.kept = self.kept.without(&replayed);
         if !step.repeats.is_empty() {
             self.finish_elsewhere(&step.repeats);
         }
@@ -579,6 +581,31 @@ mod tests {
         assert_eq!(topic.channels["c"].unfinished(), 3);
         assert_eq!(drain(&mut topic, "c", now), ["waits", "last"]);
         assert_eq!(drain(&mut topic, "c", later(now, MINUTE)), ["fails"]);
+    }
+
+    #[test]
+    fn a_job_in_a_replay_keeps_its_attempts_and_its_delay_also_over_a_restart() {
+        for restarts in [false, true] {
+            let disk = MemoryDisk::default();
+            let (mut topic, ids) = topic_with_a_past(&disk);
+            let wakes = &mut Wakes::default();
+            let limits = crate::PullLimits { messages_max: 1, bytes_max: 1 << 20 };
+            topic.pull("c", BY, limits, NOW, wakes, &mut |_| {}).expect("reads");
+            topic.requeue("c", BY, ids[0], MINUTE, NOW, wakes).expect("in flight");
+            assert_eq!(drain(&mut topic, "c", NOW), numbers(1..100));
+
+            seek(&mut topic, Target::Oldest, NOW);
+            if restarts {
+                topic = recover(&disk, None, &topic.checkpoint(NOW, true));
+                consumer(&mut topic, "c", BY, 10);
+            }
+            assert_eq!(topic.channels["c"].unfinished(), 100);
+            assert_eq!(drain(&mut topic, "c", NOW), numbers(1..100));
+            let mut got = Vec::new();
+            let mut take = |it: crate::Delivery<'_>| got.push((it.id, it.attempts));
+            topic.pull("c", BY, limits, later(NOW, MINUTE), wakes, &mut take).expect("reads");
+            assert_eq!(got, [(ids[0], 2)]);
+        }
     }
 
     #[test]

@@ -20,8 +20,8 @@ pub(super) struct Span {
     log_id: LogId,
     next: Position,
     until: u64,
-    /// Records that other nodes have finished.
-    elsewhere: Arc<Ranges>,
+    /// Records that other nodes have finished, or that a seek has left pending.
+    passed: Arc<Ranges>,
     /// Outside these seqs, deferred publishes are among the channel's pending messages.
     not_pending: Range<u64>,
     /// The first record that may still be deferred, and the seq after the last one.
@@ -34,11 +34,13 @@ pub(super) struct Span {
 impl Span {
     /// What a channel has not read of a log, without the ranges that it skips.
     pub(super) fn of_cursor(log_id: LogId, cursor: &ChannelCursor) -> Vec<Self> {
+        let mut passed = cursor.elsewhere.clone();
+        passed.union(&cursor.kept);
         let mut rest = Self {
             log_id,
             next: cursor.next,
             until: cursor.end.seq,
-            elsewhere: Arc::new(cursor.elsewhere.clone()),
+            passed: Arc::new(passed),
             not_pending: cursor.deferred_until.seq..cursor.deferred_from.seq,
             first_deferred: cursor.next,
             deferred_until: cursor.deferred_from.seq,
@@ -60,7 +62,7 @@ impl Span {
             log_id,
             next: log.high_watermark,
             until: log.records.end().seq,
-            elsewhere: Arc::default(),
+            passed: Arc::default(),
             not_pending: 0..u64::MAX,
             first_deferred: log.deferred.first().map(|it| it.pending.position).unwrap_or_default(),
             deferred_until: log.deferred.last().map_or(0, |it| it.pending.position.seq + 1),
@@ -126,7 +128,7 @@ impl Span {
     fn message_of(&self, record: &Record<'_>, now: Now) -> Option<(MessageState, Seen)> {
         let seq = record.position.seq;
         let is_pending = record.deliver_at != 0 && !self.not_pending.contains(&seq);
-        if is_pending || self.elsewhere.contains(seq) {
+        if is_pending || self.passed.contains(seq) {
             return None;
         }
         let seen = Seen::of((self.shown_id)(record.id, record.origin), record.timestamp);
