@@ -69,7 +69,6 @@ impl World<'_> {
         let LocalTopic { node: index, topic } = local;
         let Messages { batch, numbers, ids } = messages;
         let now = self.broker_now(index);
-        // A node refuses these before it asks the executor; see `src/node/topic/publisher.rs`.
         let is_refused = b.hosts[index].is_draining;
         b.hosts[index].syncs.published(topic, self.now);
         let published = self.on_topic(b, index, topic, |machine, topic| {
