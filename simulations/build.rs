@@ -7,9 +7,10 @@ use std::path::Path;
 use std::process::Command;
 
 /// Files that can change a run, relative to the root of the repository.
-const SOURCES: [&str; 12] = [
+const SOURCES: [&str; 13] = [
     "src/core/executor",
     "src/core/gateway",
+    "src/core/leases",
     "src/core/hooks",
     "src/support/syntax",
     "simulations/src",

@@ -17,7 +17,7 @@ use grapevine_broker::IdSource;
 use grapevine_clock::Clock;
 use grapevine_clock::unix_seconds;
 use grapevine_config::{Options, TlsRequired};
-use grapevine_executor::{Stop, StopStep};
+use grapevine_executor::Stop;
 use grapevine_gossip::Producer;
 use grapevine_net::task::{self, Tasks};
 use grapevine_process::systemd;
@@ -95,11 +95,12 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     node.drain.resume().map_err(StartError::Load)?;
     let policy_file = open_policies(&registry, &options.policy_file).await?;
     let (stop, stopped) = watch::channel(false);
+    let (stop_http, http_stopped) = watch::channel(false);
     let mut serving = Tasks::default();
     // Probes must be answered during a long start, or a supervisor ends it again and again.
-    serve_http(&node, &mut listeners, tls.server.clone(), &stopped, &mut serving);
+    serve_http(&node, &mut listeners, tls.server.clone(), &http_stopped, &mut serving);
     if !load(&node, &mut stopping).await? {
-        stop.send_replace(true);
+        stop_http.send_replace(true);
         gossip.leave().await;
         Crashes::note_clean_stop(registry.data_path());
         info!("stopped; loading continues at the next startup");
@@ -113,18 +114,19 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let background = start_tasks(&node, auth, policy_file);
-    let (steps, announcer) = tokio::select! {
+    let (mut steps, announcer) = tokio::select! {
         stopped = super::stop::wait(&node, &mut stopping) => stopped,
         // An orderly stop would hand messages over, and leave the cluster, in the original's name.
         why = gossip.gave_up() => {
             stop.send_replace(true);
+            stop_http.send_replace(true);
             drop(background);
-            registry.exit();
-            let _ = task::blocking(move || registry.write_logs()).await;
+            exit_at_once(registry).await;
             return Err(StartError::Copy(why));
         }
     };
     stop.send_replace(true);
+    super::stop::finish(&node, &mut steps, &mut stopping, &stop_http).await;
     shut_down(&registry, &mut serving, background, steps, announcer).await;
     info!("stopped");
     Ok(())
@@ -346,15 +348,20 @@ fn start_tasks(
     tasks
 }
 
+/// Ends the work of a node without a handover, and keeps what it has acknowledged.
+async fn exit_at_once(registry: Arc<Registry>) {
+    registry.exit();
+    let _ = task::blocking(move || registry.write_logs()).await;
+}
+
 /// Closes clients (they return their messages), leaves the cluster and saves all topics.
 async fn shut_down(
     registry: &Arc<Registry>,
     serving: &mut Tasks<()>,
     mut background: Tasks<()>,
-    mut steps: Stop,
+    steps: Stop,
     mut announcer: Announcer,
 ) {
-    super::stop::advance(registry, &mut steps, StopStep::Exit).await;
     announcer.note_handover();
     registry.exit();
     let leaving = registry.cluster().handle().leave();

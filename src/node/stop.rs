@@ -4,7 +4,10 @@
 //! which give their messages back. Meanwhile the node leaves the cluster. It then writes logs and
 //! checkpoints, tells the others which messages stay here, and exits with 0.
 
-use grapevine_executor::{Stop, StopStep};
+use std::time::Duration;
+
+use grapevine_executor::{Host as _, Stop, StopStep};
+use tokio::sync::watch;
 use tracing::info;
 
 use super::node::Node;
@@ -12,6 +15,12 @@ use super::registry::Registry;
 use super::start::Stopping;
 use crate::drain;
 use crate::peer_reports::stop_notice::Announcer;
+
+/// How long a stop waits for its first streams to the other nodes.
+const STREAMS_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// Time between two looks at them.
+const POLL_PERIOD: Duration = Duration::from_millis(5);
 
 /// Waits for a signal or the end of a drain, and then until the node may close its ports.
 pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announcer) {
@@ -21,7 +30,8 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
         () = drain::watch(&node.drain) => None,
     };
     let drain_on_stop = signal.map(|_| node.options.drain_on_stop).unwrap_or_default();
-    let mut stop = Stop::begin(registry.clock().moment(), drain_on_stop, node.drain.is_complete());
+    let mut stop = Stop::begin(registry.clock().moment(), drain_on_stop, node.drain.is_complete())
+        .with_stop_wait(node.options.stop_wait);
     let mut announcer = Announcer::new(&node.peer_reports, node.name());
     if stop.drains() {
         node.drain.begin_for_stop(drain_on_stop);
@@ -29,23 +39,75 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
     let steps = async {
         // The gateway stops last, because its clients may be the only consumers.
         advance(registry, &mut stop, StopStep::EndDeliveries).await;
-        let answers = node.gateway.stop(registry.clock().instant(stop.end_of_answers()));
+        open_streams_for_leases(registry).await;
+        let end_of_ports = stop.end_of_ports(&registry.replicator());
+        let answers = node.gateway.stop(registry.clock().instant(end_of_ports));
         tokio::join!(answers, advance(registry, &mut stop, StopStep::ClosePorts));
+        // The workers of other gateways may have begun their first jobs meanwhile.
+        open_streams_for_leases(registry).await;
     };
     let is_hurried = tokio::select! {
         _ = async { tokio::join!(steps, announcer.announce()) } => false,
         _ = stopping.wait() => true,
     };
     if is_hurried {
-        stop.hurry();
+        stop.hurry(registry.clock().moment());
     }
     info!(reason = signal.unwrap_or("drained"), "stopping");
     announcer.closing().await;
     (stop, announcer)
 }
 
+/// Connects to the other nodes if jobs are running, because these nodes must keep the leases. A
+/// cluster without replicas and homes has no streams until then.
+async fn open_streams_for_leases(registry: &Registry) {
+    if registry.replicator().can_lease()
+        || !registry.cluster().handle().has_other_nodes()
+        || !registry.executor().may_have_running_jobs()
+    {
+        return;
+    }
+    registry.activate_replication();
+    let opened = async {
+        while !registry.replicator().knows_all_revisions() {
+            tokio::time::sleep(POLL_PERIOD).await;
+        }
+    };
+    let _ = tokio::time::timeout(STREAMS_WAIT_MAX, opened).await;
+}
+
+/// Hands the messages over, and then lets the node's own workers finish their jobs.
+pub(super) async fn finish(
+    node: &Node,
+    stop: &mut Stop,
+    stopping: &mut Stopping,
+    stop_http: &watch::Sender<bool>,
+) {
+    // While the stop waits for workers, they may reject the messages that stay at this node.
+    stop_http.send_replace(node.options.stop_wait.is_zero());
+    let registry = &node.registry;
+    let clock = registry.clock();
+    advance(registry, stop, StopStep::AwaitWorkers).await;
+    let workers = node.gateway.metrics().consumers.get();
+    if workers > 0 && clock.moment() < stop.end_of_workers() {
+        info!(workers, "waiting for running jobs; a second signal stops at once");
+    }
+    tokio::select! {
+        () = node.gateway.stop(clock.instant(stop.end_of_workers())) => {}
+        _ = stopping.wait() => stop.hurry(clock.moment()),
+    }
+    node.gateway.dismiss_clients().await;
+    loop {
+        tokio::select! {
+            () = advance(registry, stop, StopStep::Exit) => break,
+            _ = stopping.wait() => stop.hurry(clock.moment()),
+        }
+    }
+    stop_http.send_replace(true);
+}
+
 /// Takes the steps of a stop up to `next`, which is then the caller's.
-pub(super) async fn advance(registry: &Registry, stop: &mut Stop, next: StopStep) {
+async fn advance(registry: &Registry, stop: &mut Stop, next: StopStep) {
     loop {
         match stop.step(registry.executor()) {
             StopStep::WaitUntil(at) => tokio::time::sleep_until(registry.clock().instant(at)).await,

@@ -10,11 +10,12 @@ const FUNCTION_LINES_MAX: usize = 70;
 const LINE_CHARS_MAX: usize = 100;
 
 /// Folders of cores, which have no tasks, no clock and no randomness of the system.
-const CORES: [&str; 8] = [
+const CORES: [&str; 9] = [
     "protocol/src",
     "src/core/broker",
     "src/core/executor",
     "src/core/gateway",
+    "src/core/leases",
     "src/core/replication",
     "src/core/storage",
     "src/support/client/core",
@@ -169,7 +170,7 @@ fn cores_read_no_clock_start_no_task_and_draw_no_randomness_of_their_own() {
 }
 
 /// Packages of cores. Gossip is a core if it is built without its agent.
-const CORE_PACKAGES: [&str; 7] = [
+const CORE_PACKAGES: [&str; 8] = [
     "grapevine-protocol",
     "grapevine-storage",
     "grapevine-broker",
@@ -177,6 +178,7 @@ const CORE_PACKAGES: [&str; 7] = [
     "grapevine-replication",
     "grapevine-executor",
     "grapevine-gateway",
+    "grapevine-leases",
 ];
 /// Packages that give tasks, threads and the system's randomness.
 const PACKAGES_OF_SHELLS: [&str; 5] = ["tokio", "mio", "getrandom", "rayon", "socket2"];
@@ -253,6 +255,7 @@ fn clippy_keeps_clocks_and_hashed_orders_out_of_every_core() {
         "src/core/broker",
         "src/core/executor",
         "src/core/gateway",
+        "src/core/leases",
         "src/core/replication",
         "src/core/storage",
     ] {

@@ -296,6 +296,7 @@ fn node(
         Some(_) if is_cut_off => NodeState::CutOff,
         Some(_) if bad.count() > 0 => NodeState::Unwell,
         Some(it) if it.says(Kind::Starting) => NodeState::Starting,
+        Some(_) if stops.awaits_workers(one) => NodeState::Stopping,
         Some(it) if it.says(Kind::Draining) => NodeState::Draining,
         Some(_) => NodeState::Ok,
     };

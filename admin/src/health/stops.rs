@@ -66,6 +66,11 @@ impl<'a> Stops<'a> {
         })
     }
 
+    /// Whether a node that still answers has handed over, and waits only for running jobs.
+    pub(super) fn awaits_workers(&self, one: &SurveyedNode) -> bool {
+        self.by_node.get(&*one.id).is_some_and(|stop| stop.stage == StopStage::Closing)
+    }
+
     /// The stops of nodes that are neither back nor forgotten.
     pub(super) fn unsettled(&self) -> impl Iterator<Item = &'a Stop> {
         self.by_node.values().filter(|stop| stop.stage != StopStage::Settled).copied()

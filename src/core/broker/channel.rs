@@ -5,6 +5,7 @@
 //! channel's state in the journal, `repair` handles damaged records, `merge` reads several logs by
 //! id, and `order` has what `in_order` adds. `dead_letters` sets messages aside, `isolation` finds
 //! the job that crashes a worker, and `throttling` applies `max_rate` and `max_in_flight`.
+//! `leases` keeps running jobs with their workers during a move.
 //!
 //! Messages in flight live here, and not in the connection. A connection's turn takes one lock
 //! either way. But the channel's table makes `/channel/empty`, timeouts and "client does not own
@@ -13,6 +14,7 @@
 mod dead_letters;
 mod delivery;
 mod isolation;
+mod leases;
 mod logs;
 mod merge;
 mod order;
@@ -23,12 +25,13 @@ mod throttling;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use grapevine_leases::{Answer, Disconnect, JobLease, Outcome};
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Disk, LogId, Position};
 
 use self::dead_letters::UnreadLetter;
 pub(crate) use self::delivery::PullSource;
-use self::isolation::Disconnect;
+use self::isolation::disconnect_of;
 pub(crate) use self::saved::RestoredLog;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
@@ -99,6 +102,8 @@ pub struct Channel {
     /// The unread messages that are to become dead letters, by id.
     unread_letters: BTreeMap<u64, UnreadLetter>,
     consumers: Consumers,
+    /// The states of leases that other nodes do not know yet.
+    lease_reports: Vec<JobLease>,
     is_paused: bool,
     /// Whether the deliveries are suspended for an export. Unlike a pause, this is not saved.
     is_suspended: bool,
@@ -128,6 +133,7 @@ impl Channel {
             exhausted: BTreeMap::new(),
             unread_letters: BTreeMap::new(),
             consumers: Consumers::default(),
+            lease_reports: Vec::new(),
             is_paused: false,
             is_suspended: false,
             is_dirty: true,
@@ -195,7 +201,9 @@ impl Channel {
             > (self.pending.deferred_len() + self.pending.behind_len()) as u64
             || self.has_free_key()
             || self.pending.next_due().is_some_and(|due| due < end);
-        has_work && !self.is_paused && self.consumers.len() > 0
+        // A key may still be listed as free after its messages have moved.
+        has_work && self.unfinished() > 0 && !self.is_paused && self.consumers.len() > 0
+            || self.consumers.with_leases().next().is_some()
     }
 
     /// The number of waiting messages: not yet delivered, ready again, or in a key queue.
@@ -256,16 +264,24 @@ impl Channel {
     ) -> Result<(), Unanswered> {
         let pending = match self.pending.take(id, consumer) {
             Ok(pending) => pending,
-            Err(error) => return self.consumers.answer_rejected(consumer, id, now).ok_or(error),
+            Err(error) => {
+                let answer = Answer::End(Outcome::Finished);
+                return self.answer_absent((consumer, id), answer, error, now);
+            }
         };
-        self.pending.updates.finish_one(&pending);
         self.consumers.finished(consumer, self.pending.in_flight(), now.mono);
+        self.count_finished(&pending, now);
+        Ok(())
+    }
+
+    #[inline] // for each FIN
+    fn count_finished(&mut self, pending: &PendingMessage, now: Now) {
+        self.pending.updates.finish_one(pending);
         self.counters.finishes += 1;
         self.is_dirty = true;
         if let Some(latency) = &mut self.latency {
             latency.record(now.wall - pending.timestamp, now.mono);
         }
-        Ok(())
     }
 
     /// REQ: makes the message ready again, after `delay` or its backoff, whichever is longer.
@@ -279,7 +295,10 @@ impl Channel {
     ) -> Result<(), Unanswered> {
         let attempts = match self.pending.owned(id, consumer) {
             Ok(entry) => entry.pending.attempts,
-            Err(error) => return self.consumers.answer_rejected(consumer, id, now).ok_or(error),
+            Err(error) => {
+                let answer = Answer::End(Outcome::Requeued(delay));
+                return self.answer_absent((consumer, id), answer, error, now);
+            }
         };
         self.pending.clear_suspicion(id);
 
@@ -309,7 +328,10 @@ impl Channel {
     ) -> Result<(), Unanswered> {
         let mut pending = match self.pending.take(id, consumer) {
             Ok(pending) => pending,
-            Err(error) => return self.consumers.answer_rejected(consumer, id, now).ok_or(error),
+            Err(error) => {
+                let answer = Answer::End(Outcome::Unseen);
+                return self.answer_absent((consumer, id), answer, error, now);
+            }
         };
         if !mutant!(CountsUnseenAttempt) {
             pending.attempts = pending.attempts.wrapping_sub(1);
@@ -333,8 +355,10 @@ impl Channel {
         timeout_max: Duration,
     ) -> Result<(), Unanswered> {
         let entry = match self.pending.owned(id, consumer) {
-            Err(_) if self.consumers.has_rejected(consumer, id) => return Ok(()),
-            entry => entry?,
+            Ok(entry) => entry,
+            Err(error) => {
+                return self.answer_absent((consumer, id), Answer::Touch(timeout), error, now);
+            }
         };
         let deadline = self.consumers.touch(entry, now, timeout, timeout_max);
         let deadline = deadline.ok_or(Unanswered::NotInFlight)?;
@@ -358,6 +382,8 @@ impl Channel {
         }
         let (timed_out, next_due) =
             self.consumers.expire(&mut self.pending, &self.rules, now, wakes);
+        let timed_out = timed_out + self.expire_leases(now, wakes);
+        let next_due = next_due.min(self.consumers.next_lease_deadline());
         self.counters.timeouts += timed_out;
         let ready = timed_out + self.pending.end_delays(now.mono);
         self.next_due = self.pending.next_due().map_or(next_due, |due| due.min(next_due));
@@ -464,7 +490,8 @@ impl Channel {
         wakes: &mut Wakes,
     ) -> bool {
         let Some((mut consumer, was_woken)) = self.consumers.remove(id) else { return false };
-        let why = if is_exiting { Disconnect::Stop } else { Disconnect::of(&consumer) };
+        let why = if is_exiting { Disconnect::Stop } else { disconnect_of(&consumer) };
+        self.lose_leases(id, why, now);
 
         let in_flight = self.pending.in_flight().len();
         for message in consumer.pending_ids() {
@@ -498,7 +525,7 @@ impl Channel {
         self.unread_letters.clear();
         // A throttle still needs its timer.
         if !self.has_throttle() {
-            self.next_due = Moment::MAX;
+            self.next_due = self.consumers.next_lease_deadline();
         }
         self.is_dirty = true;
         self.consumers.forget_in_flight(wakes);
@@ -520,7 +547,7 @@ impl Channel {
             name: name.clone(),
             depth: self.depth(),
             backend_depth: self.depth().saturating_sub(memory_max),
-            in_flight_count: self.pending.in_flight().len() as u64,
+            in_flight_count: self.running() as u64,
             deferred_count: self.pending.deferred_len() as u64,
             message_count: self.counters.messages,
             requeue_count: self.counters.requeues,
@@ -541,7 +568,7 @@ impl Channel {
             chapter.map(|(log_id, cursor)| cursor.depth() + self.pending.places().len(log_id));
         Gauge {
             waiting: self.depth(),
-            in_flight: self.pending.in_flight().len() as u64,
+            in_flight: self.running() as u64,
             deferred: self.pending.deferred_len() as u64,
             unreplicated: self.unfinished().saturating_sub(chapter.sum()),
             consumers: self.consumers.stats().count() as u64,

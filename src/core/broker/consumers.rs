@@ -6,11 +6,13 @@
 //! that hangs gets no message for up to [`HOLD_TIME`], and neither do those that have hung before.
 
 mod canaries;
+mod leases;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_leases::{JobLease, WorkerLeases};
 use grapevine_protocol::Moment;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -41,6 +43,9 @@ pub(crate) struct Consumers {
     held_until: Option<Moment>,
     /// The deadlines of the messages that consumers have rejected, and have yet to answer.
     rejected: BTreeMap<(ConsumerId, u64), Moment>,
+    /// The leases that consumers answer here, and those of them that they were not told of.
+    leases: BTreeMap<ConsumerId, WorkerLeases>,
+    untold_leases: BTreeMap<ConsumerId, Vec<JobLease>>,
     /// The consumers that get the suspects, by id, and whether that choice is up to date.
     canaries: Vec<ConsumerId>,
     are_canaries_chosen: bool,
@@ -99,6 +104,7 @@ impl Consumers {
             let in_flight_count = in_flight;
             let stats = ConsumerStats {
                 is_held: it.rank == HANGING
+                    || it.leased > 0 && it.credit() == 0
                     || it.is_isolated && !it.is_idle()
                     || !it.is_canary && !self.canaries.is_empty(),
                 is_counted_elsewhere: it.signal.is_counted_elsewhere(),
@@ -540,6 +546,8 @@ pub(crate) struct Consumer {
     in_flight: u64,
     /// The number of messages that it has rejected, and has yet to answer.
     rejected: u64,
+    /// The number of its leases.
+    leased: u64,
     /// The last suspect that it has got. It may have answered since.
     suspect: Option<u64>,
     /// Whether its last pull has limited it to one message.
@@ -580,6 +588,7 @@ impl Consumer {
             rdy: 0,
             in_flight: 0,
             rejected: 0,
+            leased: 0,
             suspect: None,
             is_isolated: false,
             wait_state: WaitState::Away,
@@ -596,7 +605,11 @@ impl Consumer {
     /// How many more messages the consumer may have in flight.
     pub(crate) fn credit(&self) -> u64 {
         step();
-        self.rdy.saturating_sub(self.in_flight + self.rejected)
+        self.rdy.saturating_sub(self.unanswered())
+    }
+
+    const fn unanswered(&self) -> u64 {
+        self.in_flight + self.rejected + self.leased
     }
 
     pub(crate) const fn in_flight(&self) -> u64 {
@@ -605,7 +618,7 @@ impl Consumer {
 
     /// Whether it has answered all its messages.
     pub(crate) const fn is_idle(&self) -> bool {
-        self.in_flight + self.rejected == 0
+        self.unanswered() == 0
     }
 
     pub(crate) const fn worker_state(&self) -> Option<WorkerState> {
@@ -617,7 +630,7 @@ impl Consumer {
     }
 
     pub(crate) const fn has_one_message(&self) -> bool {
-        self.in_flight + self.rejected == 1
+        self.unanswered() == 1
     }
 
     pub(crate) fn polls(&self) -> bool {
@@ -946,6 +959,10 @@ pub trait Signal: Send + Sync {
     /// Whether the consumer asks for messages from time to time, and is not ready in between.
     fn polls(&self) -> bool {
         false
+    }
+    /// The serial number and the timeout of a delivery, if its worker answers with a receipt.
+    fn receipt(&self, _id: u64) -> Option<(u32, Duration)> {
+        None
     }
     /// Whether the consumer is also subscribed at the topic's home, and gets its messages there.
     /// Statistics count it only at the home.

@@ -111,7 +111,7 @@ impl Share {
         for (slot, pending) in channel.pending().iter().filter(|(slot, _)| !slot.is_in_flight()) {
             let Some(seq) = new_seq(pending) else { continue };
             needed.push(seq);
-            if pending.attempts > 0 {
+            if pending.has_run() {
                 let due = channel.pending().due_at(slot).map_or(0, |due| due.wall());
                 prior_attempts.insert(seq, Attempt { attempts: pending.attempts, due });
             }
@@ -201,7 +201,7 @@ impl PendingCopy {
     ) -> Option<Self> {
         let mut all = Vec::from_iter(waiting);
         all.sort_unstable_by_key(|pending| (pending.id, pending.location()));
-        let mut attempted = all.iter().enumerate().filter(|(_, pending)| pending.attempts > 0);
+        let mut attempted = all.iter().enumerate().filter(|(_, pending)| pending.has_run());
         if !is_ordered && let Some((first_beyond, _)) = attempted.nth(moved_max) {
             all.truncate(first_beyond);
         }

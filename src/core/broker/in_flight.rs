@@ -40,6 +40,10 @@ pub(crate) struct PendingMessage {
     pub(crate) is_saved: bool,
     /// Whether it may have crashed a worker, and is therefore delivered alone.
     pub(crate) is_suspect: bool,
+    /// How often in a row its worker was lost while it ran.
+    pub(crate) crashes: u8,
+    /// Whether it is deferred only because a worker has its lease.
+    pub(crate) is_held: bool,
     /// The body, only when the log cannot be read again (ephemeral topics).
     pub(crate) body: Option<Arc<[u8]>>,
     /// For `in_order`: the hash of its key, whether it has that key's turn, and the size of its
@@ -76,6 +80,8 @@ impl PendingMessage {
             timestamp: record.timestamp,
             is_saved: false,
             is_suspect: false,
+            crashes: 0,
+            is_held: false,
             body: None,
             key: record.keys().key.unwrap_or(NO_KEY),
             turn: Turn::Waits,
@@ -96,11 +102,19 @@ impl PendingMessage {
             timestamp,
             is_saved: false,
             is_suspect: false,
+            crashes: 0,
+            is_held: false,
             body: None,
             key,
             turn,
             bytes: 0,
         }
+    }
+
+    /// Whether the next node must learn its attempts and its due time. A last attempt does not
+    /// count while it runs, so a held message may have none.
+    pub(crate) const fn has_run(&self) -> bool {
+        self.attempts > 0 || self.is_held
     }
 
     pub(crate) const fn location(&self) -> Location {

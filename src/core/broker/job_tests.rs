@@ -1,6 +1,7 @@
 //! The path of a job that fails: backoff, rejection, crashing workers, and limits on deliveries.
 
 mod bench;
+mod leases;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -245,6 +246,26 @@ fn with_suspects() -> Bench {
 
 fn set_worker_state(bench: &mut Bench, worker: u64, state: WorkerState) {
     bench.with(|topic, _, _| topic.set_worker_state("c", ConsumerId(worker), state));
+}
+
+#[test]
+fn neither_requeues_nor_workers_that_have_sent_cls_lead_to_isolation() {
+    let mut bench = working(attempts(20), 5, 5);
+    for _ in 0..3 {
+        for job in bench.jobs() {
+            bench.requeue(&job, Duration::ZERO);
+        }
+    }
+    for worker in 1..5 {
+        assert_eq!(bench.jobs().len(), 5);
+        // One real crash is not enough either.
+        if worker > 1 {
+            set_worker_state(&mut bench, worker, WorkerState::Dismissed);
+        }
+        bench.disconnect(worker);
+        bench.connect(worker + 1, 5);
+    }
+    assert_eq!(bench.jobs().len(), 5);
 }
 
 #[test]

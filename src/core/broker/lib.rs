@@ -126,6 +126,7 @@ pub use topic::ending::EndReason;
 pub use topic::failover::{KnownChapter, Searched};
 pub use topic::gauge::Gauge;
 pub use topic::handover::Handover;
+pub use topic::leases::Moving;
 pub use topic::limits::LimitStats;
 pub use topic::order::{Blocked, OrderLimits};
 pub use topic::peek::{

@@ -54,6 +54,11 @@ impl Notifier {
         self.is_isolated.get_or_insert(false);
     }
 
+    /// Whether the connection is a gateway's leg that reports the state of its worker.
+    pub const fn reports_worker(&self) -> bool {
+        self.is_isolated.is_some()
+    }
+
     /// The new value of [`Pulled::is_isolated`], if it has changed. A gateway must get it before
     /// the messages of the pull.
     pub fn isolation_change(&mut self, pulled: &Pulled) -> Option<bool> {

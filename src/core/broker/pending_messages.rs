@@ -3,6 +3,7 @@
 
 mod changes;
 mod deferred;
+mod held;
 mod requeued;
 mod turns;
 
@@ -12,7 +13,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{LogId, Position};
 
 pub(crate) use self::changes::{Changes, Slot};
-use self::deferred::{Deferred, key_of};
+use self::deferred::{Deferred, Key, key_of};
 use self::requeued::Requeued;
 use crate::clock::{Due, Now};
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
@@ -44,6 +45,8 @@ pub(crate) struct PendingMessages {
     /// Ready to be delivered.
     ready: Requeued,
     deferred: Deferred,
+    /// The keys of the deferred messages that are held for a lease, by id.
+    held: BTreeMap<u64, Key>,
     in_flight: InFlight,
     key_queues: Option<Box<KeyQueues>>,
     /// The records that are needed.
@@ -77,6 +80,9 @@ impl PendingMessages {
         self.updates.note_attempts(&pending, due.wall());
         let entry = (pending, due);
         let (moment, log_id, seq) = key_of(&entry);
+        if entry.0.is_held {
+            self.held.insert(entry.0.id, (moment, log_id, seq));
+        }
         if let Some((duplicate, _)) = self.deferred.insert(entry) {
             self.left(duplicate);
         }
@@ -92,6 +98,8 @@ impl PendingMessages {
     /// Sorts the deferred messages anew. Their slots change, so a whole checkpoint must follow.
     pub(crate) fn clock_was_set(&mut self, now: Now) {
         self.deferred.change_times(|due| due.after_step(now));
+        let held = self.deferred.after(None).filter(|(pending, _)| pending.is_held);
+        self.held = held.map(|entry| (entry.0.id, key_of(entry))).collect();
     }
 
     /// Adds a message that a consumer holds.
@@ -180,6 +188,7 @@ impl PendingMessages {
     pub(crate) fn clear_suspicion(&mut self, id: u64) {
         if let Some(pending) = self.in_flight.pending_mut(id) {
             pending.is_suspect = false;
+            pending.crashes = 0;
         }
     }
 
@@ -263,6 +272,7 @@ impl PendingMessages {
     pub(crate) fn clear(&mut self) {
         drop(self.ready.take_all());
         self.deferred = Deferred::default();
+        self.held.clear();
         self.in_flight.clear();
         for key_queues in self.key_queues.iter_mut() {
             **key_queues = KeyQueues::default();
@@ -291,9 +301,9 @@ impl PendingMessages {
         self.ready.len()
     }
 
-    /// Messages that wait for their time.
+    /// Messages that wait for their time, except for those that are held.
     pub(crate) fn deferred_len(&self) -> usize {
-        self.deferred.len()
+        self.deferred.len() - self.held.len()
     }
 
     /// All messages.
@@ -406,6 +416,9 @@ impl PendingMessages {
         }
         if !self.failing.is_empty() {
             self.failing.remove(&pending.id);
+        }
+        if pending.is_held {
+            self.held.remove(&pending.id);
         }
         self.changes.leave(&mut pending);
         pending

@@ -555,7 +555,12 @@ impl<D: Disk> StoredTopic<D> {
         let moved_max = self.lock().moved_max();
         searched.catch_up(&known, &positions, moved_max, now)?;
         let mut core = self.lock();
+        let leases = std::mem::take(&mut known.leases);
         let created = core.add_chapter(name, searched, known, now, wakes)?;
+        // Under the same lock, so that no other message takes their keys or places.
+        for (channel, leases) in &leases {
+            core.hold(channel, leases, now);
+        }
         core.resume_replays(name, &replay_ends);
         core.announce_channels(name, assumed);
         core.wake_for_free_keys(wakes);

@@ -24,6 +24,7 @@ mod gathered;
 pub(crate) mod gauge;
 pub(crate) mod handover;
 mod home;
+pub(crate) mod leases;
 pub(crate) mod limits;
 pub(crate) mod order;
 pub(crate) mod peek;
@@ -167,6 +168,10 @@ pub struct Topic<D: Disk> {
     is_exiting: bool,
     /// Since when the deliveries to durable channels are suspended for an export.
     suspended_at: Option<Moment>,
+    /// Whether the process is about to end, and waits only for answers.
+    has_ended_deliveries: bool,
+    /// Whether a consumer may have a lease, or a channel a report of one.
+    may_have_leases: bool,
     /// Up to this size, each checkpoint writes a channel's whole state and not just its changes.
     whole_bytes_max: u64,
     /// Whether segments are kept even when all their messages are finished.
@@ -200,6 +205,8 @@ impl<D: Disk> Topic<D> {
             is_paused: false,
             is_exiting: false,
             suspended_at: None,
+            has_ended_deliveries: false,
+            may_have_leases: false,
             whole_bytes_max: WHOLE_BYTES_MAX,
             keeps_finished: false,
             is_disk_full: false,
@@ -422,6 +429,8 @@ fn deferred(
             timestamp: message.timestamp,
             is_saved: false,
             is_suspect: false,
+            crashes: 0,
+            is_held: false,
             body: keeps_bodies.then(|| message.body.into()),
             key: message.keys.key.unwrap_or(NO_KEY),
             turn: Turn::Waits,

@@ -1,5 +1,7 @@
 //! What a gateway tells a node about the worker behind one of its legs.
 
+use grapevine_leases::Disconnect;
+
 /// The state of a gateway's worker. The node cannot see it, because the worker's RDY and its
 /// messages are spread over all nodes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -15,6 +17,18 @@ pub enum WorkerState {
     LostWithOne,
     /// Its connection has ended while it had another number of messages.
     Lost,
-    /// The gateway has closed its connection, because the gateway stops.
+    /// It has sent CLS, or the gateway has closed its connection because the gateway stops.
     Dismissed,
+}
+
+impl WorkerState {
+    /// What it means if the connection ends in this state.
+    pub const fn disconnect(self) -> Disconnect {
+        match self {
+            Self::LostWithOne => Disconnect::WorkerWithOne,
+            Self::Lost => Disconnect::WorkerWithSeveral,
+            Self::Ready { .. } | Self::NotReady => Disconnect::Gateway,
+            Self::Dismissed => Disconnect::Stop,
+        }
+    }
 }

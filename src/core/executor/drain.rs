@@ -3,6 +3,7 @@
 //! [`Drain::check`] does that both for an operator's drain and for the one before a stop. [`Need`]
 //! lists what it waits for.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -133,13 +134,16 @@ impl<H: Host> Executor<'_, H> {
             let mut core = topic.stored().lock();
             let stats = core.stats(host.now(), &|_| true);
             let unattached = self.unattached_messages(&topic, &core);
+            let leases = BTreeMap::from_iter(core.leases_of_consumers());
             drop(core);
             let left =
                 |channel, messages| Unfinished { topic: stats.name.clone(), channel, messages };
             all.push(left(None, stats.depth + unattached));
-            all.extend(
-                stats.channels.iter().map(|it| left(Some(it.name.clone()), it.unfinished())),
-            );
+            for channel in &stats.channels {
+                // A direct consumer answers here, even if its message has moved on.
+                let leased = leases.get(&channel.name).copied().unwrap_or(0);
+                all.push(left(Some(channel.name.clone()), channel.unfinished().max(leased)));
+            }
         }
         for (topic, messages) in host.replicator().undelivered_messages(host.now().mono) {
             all.push(Unfinished { topic, channel: None, messages });

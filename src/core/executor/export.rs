@@ -15,7 +15,7 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Export, ExportSize, KnownChapter, LargeFile, ReplicaLog, Topic};
+use grapevine_broker::{Export, ExportSize, KnownChapter, LargeFile, Moving, ReplicaLog, Topic};
 use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving};
@@ -108,7 +108,11 @@ impl<H: Host> Executor<'_, H> {
             if matches!(purpose, Some(Purpose::Drain | Purpose::Home)) && !was_exporting {
                 info!(topic = %topic.name(), "handing unreplicated messages over");
             }
-            core.set_exporting(purpose.is_some_and(|it| it != Purpose::Retention), now, wakes);
+            let moves_unfinished = purpose.is_some_and(|it| it != Purpose::Retention);
+            if moves_unfinished {
+                self.lease_in_flight(topic, core, Moving::Unreplicated, (now, wakes));
+            }
+            core.set_exporting(moves_unfinished, now, wakes);
             self.note_unexported(topic, core);
             let Some(purpose) = purpose else { return Ok(None) };
             let Some(size) = self.export_size(core, purpose)? else { return Ok(None) };
@@ -400,7 +404,8 @@ impl<H: Host> Executor<'_, H> {
         topic.stored().save(host.now(), &host.owner(topic));
         let written = host.with_topic(topic, |core, now, _| -> io::Result<Written> {
             let known = core.exported_chapter(&export).filter(|_| !self.state().is_stopping());
-            let Some(KnownChapter { channels, began_as_backlog, prior_attempts }) = known else {
+            let Some(KnownChapter { channels, began_as_backlog, prior_attempts, .. }) = known
+            else {
                 return Ok(Written::Nothing);
             };
             if export.is_empty() {

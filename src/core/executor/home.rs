@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Gate, Lease, Policies, Topic};
+use grapevine_broker::{Gate, Lease, Moving, Policies, Topic};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{
@@ -263,6 +263,7 @@ impl<H: Host> Executor<'_, H> {
                 else {
                     return;
                 };
+                self.lease_in_flight(&topic, core, Moving::All, (now, wakes));
                 if by <= now.mono && core.has_in_flight() {
                     core.recall_in_flight(wakes);
                 }

@@ -26,6 +26,7 @@
 //! | `settings` | requests to the whole cluster: policies, pauses, replays, emptying and so on |
 //! | `home`, `dedup_ids` | the roles for topics with homes, and their ids on other nodes |
 //! | `late_repeats` | finishing late messages whose retries a home has stored |
+//! | `leases` | keeping running jobs with their workers while their messages move |
 //! | `disk_watch` | stepping down while the disk hangs or is full |
 //! | `drain`, `stop` | when a draining node is not needed any more, and the steps of a stop |
 //! | `export`, `export_schedule` | making chapters of unreplicated messages, and when |
@@ -47,6 +48,7 @@ mod home;
 mod host;
 
 mod late_repeats;
+mod leases;
 mod letters;
 mod load;
 mod outputs;

@@ -59,7 +59,7 @@ impl<H: Host> Executor<'_, H> {
             Output::StartDelivery { chapter, channels, began_as_backlog, prior_attempts } => {
                 self.start_delivery(
                     &chapter,
-                    KnownChapter { channels, began_as_backlog, prior_attempts },
+                    KnownChapter { channels, began_as_backlog, prior_attempts, leases: Vec::new() },
                 );
             }
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),
@@ -82,6 +82,9 @@ impl<H: Host> Executor<'_, H> {
             Output::AddRetries { topic, retries } => self.add_retries(&topic, &retries),
             Output::SaveIds(topic) => self.save_ids(&topic),
             Output::ForgetIds(topic) => self.forget_ids(&topic),
+            Output::LeasesChanged { topic, channel, ids, has_new } => {
+                self.apply_leases(&topic, &channel, &ids, has_new);
+            }
             Output::CheckDisk => self.check_disk(),
             Output::Rejoined => self.rejoin(),
             Output::Acknowledge { chapter, through, replicas } => {

@@ -102,7 +102,8 @@ impl<T: HostedTopic> ExecutorState<T> {
         self.is_stopping.store(true, Ordering::Release);
     }
 
-    pub(crate) fn is_stopping(&self) -> bool {
+    /// Whether the handover before a stop has begun.
+    pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
     }
 

@@ -3,15 +3,17 @@
 //! 1. With `-drain-on-stop`, the node waits for consumers, and until the nodes that stay have all
 //!    its messages.
 //! 2. It moves its homes, while the clients of its gateway answer the messages that they have. The
-//!    deadline moves too, for as long as that makes progress or waits for consumers.
-//! 3. It refuses publishes with replicas. It hands its chapters over, after consumers have answered
-//!    or 0.5 s have passed.
+//!    deadline moves too, for as long as that makes progress.
+//! 3. It refuses publishes with replicas, and hands its chapters over. Running jobs get leases.
+//! 4. It waits for the workers that are connected to it, up to `-stop-wait`. A kill now costs only
+//!    duplicates. If there are no leases, this wait comes before the handover.
+//! 5. It ends the leases of those that have not answered, so that their jobs come again at once.
 
 use std::time::Duration;
 
 use grapevine_broker::EndReason;
 use grapevine_protocol::Moment;
-use grapevine_replication::{HOME_MOVE_MAX, Input, Leaving, RemoteReplica, Role};
+use grapevine_replication::{HOME_MOVE_MAX, Input, Leaving, RemoteReplica, Replicator, Role};
 use tracing::{info, warn};
 
 use crate::drain::{DRAIN_PERIOD, Drain, Need};
@@ -23,6 +25,12 @@ const ANSWER_TIME_MIN: Duration = Duration::from_secs(2);
 /// Longest time that a stop takes for its handover. That needs the answers of consumers, and a few
 /// syncs of small files if other nodes have all replicas.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+
+/// The shortest time in which consumers may answer their leases, or gateways take them over.
+const LEASE_WAIT_MIN: Duration = Duration::from_millis(500);
+
+/// Longest time for sending the last states of leases.
+const REPORT_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// Most time by which homes that are still moving delay the end. Kubernetes allows 30 s by default.
 const OVERTIME_MAX: Duration = Duration::from_secs(20);
@@ -39,6 +47,9 @@ pub enum StopStep {
     EndDeliveries,
     /// Stop accepting connections.
     ClosePorts,
+    /// Wait until the gateway has no consumers. It closes the last ones at
+    /// [`end_of_workers`](Stop::end_of_workers).
+    AwaitWorkers,
     /// Close the clients, leave the cluster and write all files. This is the last step.
     Exit,
 }
@@ -49,7 +60,11 @@ pub enum StopStep {
 pub struct Stop {
     began: Moment,
     drain_on_stop: Duration,
-    /// The time by which moving homes have delayed the end.
+    stop_wait: Duration,
+    /// When the gateway has handed out its last job. `stop_wait` begins then.
+    last_delivery: Moment,
+    is_hurried: bool,
+    /// The time by which moving homes and running jobs have delayed the end.
     overtime: Duration,
     /// The drain and the time of its next check, until it is over. It may outlast the first phase.
     drain: Option<(Drain, Moment)>,
@@ -63,6 +78,9 @@ enum Phase {
     HasMovedHomes,
     ClosingPorts,
     HandingOver { until: Moment },
+    AwaitingWorkers,
+    AwaitingLeases { until: Moment },
+    Reporting { until: Moment },
 }
 
 impl Stop {
@@ -74,10 +92,19 @@ impl Stop {
         Self {
             began: now,
             drain_on_stop,
+            stop_wait: Duration::ZERO,
+            last_delivery: now,
+            is_hurried: false,
             overtime: Duration::ZERO,
             drain,
             phase: Phase::Delivering,
         }
+    }
+
+    /// Lets the node's own workers finish their jobs for this long.
+    #[must_use]
+    pub const fn with_stop_wait(self, stop_wait: Duration) -> Self {
+        Self { stop_wait, ..self }
     }
 
     /// Whether the caller must begin a drain before the first step.
@@ -90,14 +117,44 @@ impl Stop {
         self.began + (self.drain_on_stop - ANSWER_TIME_MIN.min(self.drain_on_stop / 4))
     }
 
-    /// For how long the clients of a gateway may answer.
-    pub fn answer_time(drain_on_stop: Duration) -> Duration {
-        drain_on_stop.max(ANSWER_TIME_MIN)
+    /// Until when the clients of the gateway may answer even without `-stop-wait`.
+    fn end_of_answers(&self) -> Moment {
+        self.began + self.drain_on_stop.max(ANSWER_TIME_MIN)
     }
 
-    /// Until when they may do so.
-    pub fn end_of_answers(&self) -> Moment {
-        self.began + Self::answer_time(self.drain_on_stop)
+    /// When the gateway closes the connections that still have jobs.
+    pub fn end_of_workers(&self) -> Moment {
+        if self.is_hurried {
+            return self.began;
+        }
+        self.end_of_answers().max(self.last_delivery + self.stop_wait)
+    }
+
+    /// Until when the ports stay open for the gateway's consumers. Without leases, a handover would
+    /// take their jobs away.
+    pub fn end_of_ports(&self, replicator: &Replicator) -> Moment {
+        if replicator.can_lease() { self.end_of_answers() } else { self.end_of_workers() }
+    }
+
+    /// Whether the node has given up the jobs that its consumers still have.
+    pub const fn has_ended_leases(&self) -> bool {
+        matches!(self.phase, Phase::Reporting { .. })
+    }
+
+    /// Whether the last step was [`StopStep::ClosePorts`].
+    pub const fn is_closing_ports(&self) -> bool {
+        matches!(self.phase, Phase::ClosingPorts)
+    }
+
+    /// Whether the last step was [`StopStep::AwaitWorkers`].
+    pub const fn awaits_workers(&self) -> bool {
+        matches!(self.phase, Phase::AwaitingWorkers)
+    }
+
+    /// Moves the end by the time that workers have taken so far.
+    fn note_wait_for_workers(&mut self, now: Moment) {
+        let waited = now.min(self.end_of_workers()).since(self.end_of_answers());
+        self.overtime = self.overtime.max(waited);
     }
 
     /// Until when homes may move. They begin with the answers, and need a moment after them.
@@ -111,10 +168,18 @@ impl Stop {
         self.end_of_answers() + self.overtime + HAND_OVER_MAX
     }
 
-    /// Skips what is left before the handover, for a caller that closes its ports now.
-    pub const fn hurry(&mut self) {
+    /// Skips the waits for drains, homes and workers, for a caller that closes its ports now.
+    pub fn hurry(&mut self, now: Moment) {
+        self.note_wait_for_workers(now);
         self.drain = None;
-        self.phase = Phase::ClosingPorts;
+        self.stop_wait = Duration::ZERO;
+        self.is_hurried = true;
+        if matches!(
+            self.phase,
+            Phase::Delivering | Phase::MovingHomes { .. } | Phase::HasMovedHomes
+        ) {
+            self.phase = Phase::ClosingPorts;
+        }
     }
 
     /// Does what is due, and says what the caller must do next.
@@ -128,6 +193,7 @@ impl Stop {
                 {
                     return StopStep::WaitUntil(check_at.min(self.end_of_deliveries()));
                 }
+                self.last_delivery = now;
                 executor.leave_homes();
                 let until = self.end_of_homes().min(now + HOME_MOVE_MAX);
                 let progress = executor.progress_in_leaving_homes();
@@ -156,6 +222,7 @@ impl Stop {
                 StopStep::ClosePorts
             }
             Phase::ClosingPorts => {
+                self.note_wait_for_workers(now);
                 executor.begin_handover();
                 self.phase = Phase::HandingOver { until: self.end().min(now + HAND_OVER_MAX) };
                 self.step(executor)
@@ -167,13 +234,44 @@ impl Stop {
                 let has_drained = !self.drain_on_stop.is_zero();
                 let left = executor.host().replicator().messages_to_hand_over(has_drained);
                 warn_of_messages_left(left);
-                StopStep::Exit
+                self.phase = Phase::AwaitingWorkers;
+                StopStep::AwaitWorkers
+            }
+            Phase::AwaitingWorkers | Phase::AwaitingLeases { .. } | Phase::Reporting { .. } => {
+                self.step_after_handover(executor, now)
             }
         }
     }
 
-    /// Gives the homes more time than `until` while they wait for consumers, or if they have moved
-    /// on since `last`. Returns the new end.
+    /// Sees to it that no lease depends on this process.
+    fn step_after_handover<H: Host>(&mut self, executor: Executor<'_, H>, now: Moment) -> StopStep {
+        self.note_wait_for_workers(now);
+        if self.awaits_workers() {
+            executor.end_deliveries();
+            executor.lease_all();
+            self.phase = Phase::AwaitingLeases { until: now + LEASE_WAIT_MIN };
+        }
+        if let Phase::AwaitingLeases { until } = self.phase {
+            if now < until.max(self.last_delivery + self.stop_wait)
+                && executor.has_consumers_with_leases()
+            {
+                return StopStep::WaitUntil(now + POLL_PERIOD);
+            }
+            executor.end_leases();
+            self.phase = Phase::Reporting { until: now + REPORT_TIME_MAX };
+        }
+        match self.phase {
+            Phase::Reporting { until }
+                if now < until && executor.host().replicator().has_work() =>
+            {
+                StopStep::WaitUntil(now + POLL_PERIOD)
+            }
+            _ => StopStep::Exit,
+        }
+    }
+
+    /// Gives the homes more time than `until` if they have moved on since `last`. Returns the new
+    /// end.
     fn extend_move<H: Host>(
         &mut self,
         executor: Executor<'_, H>,
@@ -182,7 +280,7 @@ impl Stop {
     ) -> Moment {
         let now = executor.host().now().mono;
         let progress = if now < until { last } else { executor.progress_in_leaving_homes() };
-        if progress == last && !executor.host().replicator().homes().awaits_consumers() {
+        if progress == last {
             return until;
         }
         let wanted = now + HOME_MOVE_MAX;
@@ -229,6 +327,8 @@ impl<H: Host> Executor<'_, H> {
             // The next primary must not deliver again what was finished a moment ago.
             self.change(&topic, |core, _, _| core.end_chapters(EndReason::Exit));
         }
+        // The ports are closed, so other nodes must take the answers to receipts.
+        self.lease_all();
         self.close_settings();
         self.submit(Input::Leaving(Leaving::Stops));
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{
-    ChapterUpdates, EndReason, Handover, KnownChapter, Now, Topic, Wakes, with_replays,
+    ChapterUpdates, EndReason, Handover, KnownChapter, Moving, Now, Topic, Wakes, with_replays,
 };
 use grapevine_hooks::mutant;
 use grapevine_replication::{Aspect, Chapter, HomeRole, Input, Leaving, PauseScope, Queue, Value};
@@ -32,6 +32,9 @@ impl<H: Host> Executor<'_, H> {
 
     /// Tells the replicator what has happened in a topic, whose lock is `core`.
     pub fn pass_on_updates(self, topic: &H::Topic, core: &mut Topic<DiskOf<H>>) {
+        for (channel, leases) in core.take_lease_reports() {
+            self.report_leases(topic.name(), &channel, &leases);
+        }
         for (name, updates) in core.updates() {
             let ChapterUpdates { ended, finished, attempts, must_save, damage, is_answered } =
                 updates;
@@ -81,7 +84,7 @@ impl<H: Host> Executor<'_, H> {
         self,
         chapter: &Chapter,
         topic: &Arc<H::Topic>,
-        known: KnownChapter,
+        mut known: KnownChapter,
     ) -> io::Result<u64> {
         let Place::Replica(replica) = self.place(chapter)? else {
             return Err(io::Error::other("a topic has the chapter already"));
@@ -93,6 +96,7 @@ impl<H: Host> Executor<'_, H> {
         topic.flags().set_replicated();
 
         self.await_replays(topic, chapter, &known);
+        known.leases = self.host().replicator().leases().of_topic(topic.name());
         let mut wakes = Wakes::default();
         let added =
             topic.stored().add_chapter(chapter.name(), log, known, self.host().now(), &mut wakes);
@@ -105,6 +109,7 @@ impl<H: Host> Executor<'_, H> {
             self.begin_channels(topic.name(), core, &created, PauseScope::AnyNode, wakes);
             core.unfinished_in(chapter.name())
         });
+        self.apply_all_leases(topic);
         self.replay_arrived(topic, chapter);
         self.review_replay_waits(topic);
 
@@ -189,7 +194,11 @@ impl<H: Host> Executor<'_, H> {
             Leaving::Drains | Leaving::Stops => Handover::Leave,
         });
         let is_delivered = self.places().topic_of(chapter).is_some_and(|topic| {
-            self.change(&topic, |core, _, wakes| {
+            self.change(&topic, |core, now, wakes| {
+                if is_suspended {
+                    let moving = Moving::Chapter(chapter.name());
+                    self.lease_in_flight(&topic, core, moving, (now, wakes));
+                }
                 core.set_handed_over(chapter.name(), handover, wakes)
             })
         });

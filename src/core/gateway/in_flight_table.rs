@@ -11,10 +11,13 @@
 //! The leg to a home at a node's own port is the exception: it acts as a direct connection, on
 //! which a message may cross a lower RDY. Waiting here would block the message's key.
 
+mod leases;
+
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 
+use grapevine_leases::{JobLease, WorkerLeases};
 use grapevine_protocol::frame::Message;
 use grapevine_protocol::{MessageId, Moment};
 use rustc_hash::FxHashMap;
@@ -45,6 +48,8 @@ pub enum Step {
     Touch(NodeId, MessageId),
     /// Tell a node that the client has not seen a message.
     GiveBack(NodeId, MessageId),
+    /// Tell a node that the gateway has taken the lease of a message over.
+    TakeLease(NodeId, MessageId),
     /// Send RDY to a node.
     Ready(ReadyUpdate),
 }
@@ -128,6 +133,12 @@ pub struct InFlightTable {
     delivered: FxHashMap<MessageId, Delivered>,
     /// Number of delivered messages whose nodes are gone.
     lost: usize,
+    /// The leases of those that have moved as planned.
+    leases: WorkerLeases,
+    /// Their states that the nodes do not know yet.
+    lease_reports: Vec<JobLease>,
+    /// The steps that free a credit at a node, and so must follow its lower RDY.
+    returns: Vec<Step>,
     /// No delivered message times out earlier.
     next_timeout: Moment,
     waiting: VecDeque<Waiting>,
@@ -145,6 +156,9 @@ impl Default for InFlightTable {
             passes_late: false,
             delivered: FxHashMap::default(),
             lost: 0,
+            leases: WorkerLeases::default(),
+            lease_reports: Vec::new(),
+            returns: Vec::new(),
             next_timeout: Moment::MAX,
             waiting: VecDeque::new(),
             timeouts: FxHashMap::default(),
@@ -319,7 +333,7 @@ impl InFlightTable {
     /// Frees the credit of a message. Returns its node; `None` if the message is not in flight.
     pub fn answered(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
         let Source::Node(node) = self.delivered.remove(&id)?.source else {
-            self.lost -= 1;
+            self.forget_lost(id);
             return None;
         };
         self.credits.answered(node, 1, now);
@@ -347,7 +361,7 @@ impl InFlightTable {
             let deadlines = self.delivered.values().map(|delivered| delivered.deadline);
             self.next_timeout = deadlines.min().unwrap_or(Moment::MAX);
         }
-        let mut returns = Vec::new();
+        let mut returns = std::mem::take(&mut self.returns);
         for waiting in std::mem::take(&mut self.waiting) {
             if self.has_credit_for(&waiting) {
                 self.deliver(waiting, now, step);
@@ -395,19 +409,25 @@ impl InFlightTable {
         credits.into_iter().chain(waiting).fold(self.next_timeout, Moment::min)
     }
 
-    /// Whether the client has a message of a node that is connected. `None`: of any such node.
+    /// Whether the client has a message of a node that is connected. `None`: any message that it
+    /// can still answer.
     pub fn has_any_of(&self, node: Option<NodeId>) -> bool {
         match node {
             Some(node) => {
                 self.delivered.values().any(|delivered| delivered.source == Source::Node(node))
             }
-            None => self.delivered.len() > self.lost,
+            None => self.delivered.len() > self.lost || !self.leases.is_empty(),
         }
     }
 
     /// Whether the client has a message of this id, or one waits for it.
     pub fn has(&self, id: MessageId) -> bool {
         self.delivered.contains_key(&id) || self.waiting.iter().any(|it| it.message.id == id)
+    }
+
+    /// Number of messages that the client has.
+    pub fn delivered(&self) -> usize {
+        self.delivered.len()
     }
 
     /// Number of messages that wait for the client.
@@ -434,7 +454,7 @@ impl InFlightTable {
         self.next_timeout = self.next_timeout.min(delivered.deadline);
         if let Some(replaced) = self.delivered.insert(message.id, delivered) {
             debug_assert_eq!(replaced.source, Source::Lost { has_replicas: true });
-            self.lost -= 1;
+            self.forget_lost(message.id);
         }
         debug_assert!(
             self.passes_late || self.delivered.len() <= self.ready(),

@@ -328,8 +328,6 @@ mutants! {
         "a node that is full or takes no connections becomes a home, and stays it",
     S03 DeliversLateRepeats Sick
         "a late message is delivered, although its home has stored the retry",
-    S04 DrainRecallsLongJobs Sick
-        "a home that drains takes messages away from consumers that are still in time",
     S05 StreamWaitsForBlockedTopic Sick
         "a write that hangs at a replica stops the records of all topics",
 
@@ -378,6 +376,10 @@ mutants! {
         "returned dead letters expire when they move to another node",
     W03 SeekCostsAttempt Everything
         "a seek counts an attempt for the running jobs that it takes back",
+    W04 NextNodeIgnoresLeases Everything
+        "the next node of a running job hears neither its touches nor its answer",
+    W05 MovesWaitForJobs Everything
+        "a planned move waits for running jobs, and takes them away in the end",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

@@ -529,6 +529,17 @@ pub enum Output {
     SaveIds(TopicName),
     /// Forget all dedup ids of a topic.
     ForgetIds(TopicName),
+    /// Apply the present states of some [leases](crate::Replicator::leases).
+    LeasesChanged {
+        /// The topic.
+        topic: TopicName,
+        /// The channel.
+        channel: ChannelName,
+        /// The ids of their messages.
+        ids: Vec<u64>,
+        /// Whether any of them is new, so that the channel must look for its message.
+        has_new: bool,
+    },
     /// Write and sync any small file. Answer with [`Input::DiskChecked`], also after an error.
     CheckDisk,
     /// The node had stepped down, and takes part again. Its topics may deliver the chapters that

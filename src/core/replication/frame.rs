@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::{self, BorrowDecode, CodecError, Decode, Encode};
 use grapevine_gossip::message::FRAME_BYTES_MAX;
+use grapevine_leases::WireLease;
 use grapevine_protocol::TopicName;
 use grapevine_storage::{Position, Reader, Span};
 
@@ -122,6 +123,8 @@ pub(crate) enum Payload<'a> {
     HasRetained(bool),
     /// For how long nodes have been away. Only for nodes that have announced [`ABSENCES_REVISION`].
     Absences(Vec<(NodeId, TimeAway)>),
+    /// States of leases in a channel. Only for nodes that have announced [`LEASES_REVISION`].
+    Leases { channel: &'a str, leases: Vec<WireLease> },
 }
 
 /// How well the sender would do as a home.
@@ -192,7 +195,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = ABSENCES_REVISION;
+pub(crate) const REVISION: u32 = LEASES_REVISION;
+
+/// The first revision in which running jobs move with their messages.
+pub(crate) const LEASES_REVISION: u32 = 10;
 
 /// The first revision in which nodes tell each other for how long others have been away.
 pub(crate) const ABSENCES_REVISION: u32 = 9;

@@ -32,7 +32,10 @@ pub(crate) mod idle;
 #[cfg(test)]
 mod idle_tests;
 pub(crate) mod io_batch;
+mod leases;
 pub(crate) mod leave;
+#[cfg(test)]
+mod leave_tests;
 mod liveness;
 #[cfg(test)]
 mod model_tests;
@@ -64,6 +67,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::{mutant, sometimes};
+use grapevine_leases::LeaseTable;
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::{Finished, Position, Ranges, Reader};
 
@@ -130,6 +134,7 @@ pub struct Replicator {
     /// Replicas that are being given another name. They take part in nothing else.
     diverged: BTreeMap<Chapter, Diverged>,
     homes: Homes,
+    leases: LeaseTable,
     leaving: Leaving,
     /// When `leaving` has last changed.
     leaving_since: Moment,
@@ -182,6 +187,7 @@ impl Replicator {
             unsent_updates: BTreeSet::new(),
             diverged: BTreeMap::new(),
             homes: Homes::default(),
+            leases: LeaseTable::default(),
             leaving: Leaving::No,
             leaving_since: Moment::default(),
             is_drained: false,
@@ -351,6 +357,7 @@ impl Replicator {
 
         self.replace_predecessors(now);
         self.count_absences(now);
+        self.review_leases(now);
     }
 
     fn stream_opened(&mut self, now: Moment, node: NodeId, epoch: u64) {

@@ -61,6 +61,11 @@ impl Deliveries {
         self.by_id.get_mut(&id).filter(|delivery| delivery.serial == serial)
     }
 
+    /// The serial number and the timeout of the latest delivery of a message.
+    pub(super) fn latest(&self, id: u64) -> Option<(u32, Duration)> {
+        self.by_id.get(&id).map(|delivery| (delivery.serial, delivery.timeout))
+    }
+
     /// Forgets the delivery of a message that was answered.
     pub(super) fn end(&mut self, id: u64) {
         self.by_id.remove(&id);

@@ -35,7 +35,7 @@ pub(crate) const WAITING_MAX: usize = 1_000;
 
 /// By how much `-max-msg-timeout` may shorten the timeout that a touch names. Without that, the
 /// longest timeout would be refused even right after the take.
-const SHORTENED_MAX: Duration = Duration::from_secs(1);
+pub(crate) const SHORTENED_MAX: Duration = Duration::from_secs(1);
 
 type Names = (TopicName, ChannelName);
 
@@ -136,19 +136,26 @@ impl HttpConsumers {
 }
 
 /// The signal of a consumer that is ready only during takes.
-struct Polling(Arc<Wake>);
+struct Polling {
+    wake: Arc<Wake>,
+    deliveries: Arc<parking_lot::Mutex<Deliveries>>,
+}
 
 impl Signal for Polling {
     fn wake(&self) {
-        self.0.wake();
+        self.wake.wake();
     }
 
     fn close(&self) {
-        self.0.close();
+        self.wake.close();
     }
 
     fn polls(&self) -> bool {
         true
+    }
+
+    fn receipt(&self, id: u64) -> Option<(u32, Duration)> {
+        self.deliveries.lock().latest(id)
     }
 }
 
@@ -160,7 +167,7 @@ pub(crate) struct HttpConsumer {
     client: Arc<Client>,
     ready_notification: Notify,
     /// Locked only under the topic's lock, so that it agrees with the messages in flight.
-    deliveries: parking_lot::Mutex<Deliveries>,
+    deliveries: Arc<parking_lot::Mutex<Deliveries>>,
     /// No message is in flight after this moment.
     needed_until: AtomicU64,
 }
@@ -173,9 +180,13 @@ impl HttpConsumer {
     ) -> Result<Self, SubscribeError> {
         let settings = ClientSettings::new(NAME, &ServerSettings::default());
         let client = Client::connected(NAME.to_owned(), settings);
+        let deliveries = Arc::new(Deliveries::new(rand::random()).into());
         let consumer = ConsumerSettings {
             id: client.id,
-            signal: Arc::new(Polling(Arc::clone(&client.wake))),
+            signal: Arc::new(Polling {
+                wake: Arc::clone(&client.wake),
+                deliveries: Arc::clone(&deliveries),
+            }),
             msg_timeout: LINGER, // each take sets its own
             sample_rate: 0,
             locality: Locality::Global,
@@ -188,7 +199,6 @@ impl HttpConsumer {
         let registry = Arc::clone(registry);
         let channel = channel.clone();
         let needed_until = AtomicU64::new((registry.clock().moment() + LINGER).as_nanos());
-        let deliveries = Deliveries::new(rand::random()).into();
         Ok(Self {
             registry,
             topic,

@@ -3,6 +3,7 @@
 //! The client's own task polls them, and only while its output is not full. So a client that does
 //! not read holds the nodes back through TCP.
 
+mod answers;
 mod leg;
 mod open;
 
@@ -17,9 +18,10 @@ use bytes::BytesMut;
 use grapevine_broker::{Signal as _, WorkerState};
 use grapevine_client::{ClientError as LegError, Nodes};
 use grapevine_gateway::{InFlightTable, NodeId, Step, UNLISTED_IDLE_MAX};
+use grapevine_leases::JobLease;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::frame::{self, Frame};
-use grapevine_protocol::{ChannelName, ClientError, Code, Moment, TopicName, Verb};
+use grapevine_protocol::{ChannelName, ClientError, Code, Moment, TopicName};
 use tokio::time::{Sleep, sleep, timeout};
 use tracing::debug;
 
@@ -27,7 +29,7 @@ use self::leg::Leg;
 use self::open::{Event, SubAnswers};
 use super::directory::OWN;
 use super::metrics::GaugeShare;
-use super::words::{END_ISOLATION, ISOLATE};
+use super::words::{END_ISOLATION, ISOLATE, lease_in};
 use super::{ClientDialer, Gateway, Purpose};
 use crate::Topic;
 use crate::client::Client;
@@ -81,6 +83,10 @@ pub(crate) struct Legs {
     unrefused: usize,
     /// Whether the client has ever sent TOUCH.
     has_touched: bool,
+    /// The latest states that a standalone gateway has reported, by the id of the message.
+    reported_leases: BTreeMap<u64, JobLease>,
+    /// Whether the worker has sent CLS, so that the end of its connection is no crash.
+    is_dismissed: bool,
     is_closing: bool,
     is_stopping: bool,
     client: Arc<Client>,
@@ -162,6 +168,8 @@ impl Legs {
             sub_answers: SubAnswers::None,
             unrefused: 0,
             has_touched: false,
+            reported_leases: BTreeMap::new(),
+            is_dismissed: false,
             is_closing: false,
             is_stopping: false,
             client: Arc::clone(client),
@@ -208,54 +216,10 @@ impl Legs {
         }
     }
 
-    /// Passes the client's answers on. Writes an error for each message that it does not have, and
-    /// returns whether there was one. Beside a subscription at the own node, RDY and the answers
-    /// about other messages stay in `answers`.
-    pub(crate) fn answer(&mut self, answers: &mut Vec<Answer>, output: &mut BytesMut) -> bool {
-        let now = self.gateway.clock.moment();
-        let before = output.len();
-        answers.retain(|&answer| {
-            let is_shared = self.reach == Reach::Home;
-            if is_shared && answer.message().is_some_and(|id| !self.in_flight_table.has(id)) {
-                return true;
-            }
-            let (verb, id, node) = match answer {
-                Answer::Ready(count) => {
-                    self.set_ready(count);
-                    return is_shared;
-                }
-                Answer::Worker(_) => return is_shared,
-                Answer::Finish(id) => (Verb::Fin, id, self.in_flight_table.answered(id, now)),
-                Answer::Requeue(id, _) | Answer::Unseen(id) => {
-                    (Verb::Req, id, self.in_flight_table.answered(id, now))
-                }
-                Answer::Touch(id) => {
-                    self.has_touched = true;
-                    (Verb::Touch, id, self.in_flight_table.touched(id, now))
-                }
-            };
-            // An unseen message gets no error, so no node is asked about it.
-            if node.is_none() && matches!(answer, Answer::Unseen(_)) {
-                return false;
-            }
-            let asked =
-                self.knows_best().filter(|_| node.is_none() && !self.in_flight_table.has(id));
-            self.unrefused += usize::from(asked.is_some());
-            let leg = node.or(asked).and_then(|node| self.legs.get_mut(&node));
-            match leg {
-                Some(leg) => leg.send(answer),
-                None => frame::error(output, &ClientError::not_in_flight(verb, id)),
-            }
-            false
-        });
-        output.len() > before
-    }
-
-    /// The leg whose node can tell why an id is not the client's. A stock nsqd might have another
-    /// message of that id under way.
-    fn knows_best(&self) -> Option<NodeId> {
-        let (&id, leg) = self.legs.first_key_value()?;
-        (self.legs.len() == 1 && leg.is_to_grapevine()).then_some(id)
+    /// The number of jobs that the client has from the legs, unless it can answer none of them.
+    pub(crate) fn running(&self) -> u64 {
+        let table = &self.in_flight_table;
+        if table.has_any_of(None) { table.delivered() as u64 } else { 0 }
     }
 
     /// Does all that can be done at once; later events wake the client. Returns whether there is
@@ -297,23 +261,6 @@ impl Legs {
         });
         let _ = timeout(LEG_TIMEOUT, closed).await;
         self.in_flight_table.end();
-    }
-
-    /// Tells the nodes why the client's connection has ended.
-    pub(crate) fn note_client_lost(&mut self) {
-        self.report_worker(if self.gateway.is_stopping() {
-            WorkerState::Dismissed
-        } else if self.in_flight_table.has_one_message() {
-            WorkerState::LostWithOne
-        } else {
-            WorkerState::Lost
-        });
-    }
-
-    fn report_worker(&mut self, state: WorkerState) {
-        for leg in self.legs.values_mut() {
-            leg.set_worker_state(state);
-        }
     }
 
     /// Ends the legs, after their last commands.
@@ -363,6 +310,7 @@ impl Legs {
                 Err(error) => ended.push((id, error)),
             }
         }
+        self.report_leases(now);
         for (id, error) in ended {
             self.lose(id, &error.cause(), now);
         }
@@ -413,7 +361,12 @@ impl Legs {
                     ISOLATE => self.in_flight_table.set_isolated(id, true),
                     END_ISOLATION => self.in_flight_table.set_isolated(id, false),
                     frame::CLOSE_WAIT => leg.note_closed(),
-                    _ => {}
+                    words => {
+                        if let Some(lease) = lease_in(words, now) {
+                            leg.note_message(now);
+                            self.in_flight_table.leased(id, lease, now);
+                        }
+                    }
                 },
                 Some(Frame::Error(data)) => {
                     let text = String::from_utf8_lossy(&data).into_owned();
@@ -441,7 +394,9 @@ impl Legs {
         self.in_flight_table.settle(self.gateway.clock.moment(), &mut |step| {
             let leg = match &step {
                 Step::Deliver(_) => None,
-                Step::Touch(node, _) | Step::GiveBack(node, _) => self.legs.get_mut(node),
+                Step::Touch(node, _) | Step::GiveBack(node, _) | Step::TakeLease(node, _) => {
+                    self.legs.get_mut(node)
+                }
                 Step::Ready(update) => self.legs.get_mut(&update.node),
             };
             carry_out(step, output, leg);
@@ -485,6 +440,7 @@ fn carry_out(step: Step, output: &mut BytesMut, leg: Option<&mut Leg>) {
         (Step::Deliver(message), _) => frame::pass_on(output, &message),
         (Step::Touch(_, id), Some(leg)) => leg.send(Answer::Touch(id)),
         (Step::GiveBack(_, id), Some(leg)) => leg.send(Answer::Unseen(id)),
+        (Step::TakeLease(_, id), Some(leg)) => leg.send(Answer::LeaseTaken(id)),
         (Step::Ready(update), Some(leg)) => leg.send(Answer::Ready(update.ready as u64)),
         (_, None) => {}
     }

@@ -88,6 +88,9 @@ pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a request that other nodes could serve waits for a node that is not known to be slow.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How long a stop waits for the connections that it has closed to give their jobs back.
+const DISMISSAL_TIME_MAX: Duration = Duration::from_millis(250);
+
 /// The longest time between two heartbeats of a leg.
 const LEG_HEARTBEAT: Duration = Duration::from_secs(60);
 
@@ -120,6 +123,8 @@ pub(crate) struct Gateway {
     reachability: Reachability,
     metrics: GatewayMetrics,
     stop: watch::Sender<bool>,
+    /// Set when a stop closes the connections that still have jobs.
+    dismissal: watch::Sender<bool>,
 }
 
 impl Gateway {
@@ -179,6 +184,7 @@ impl Gateway {
             reachability: Reachability::of("a node"),
             metrics: GatewayMetrics::default(),
             stop: watch::Sender::new(false),
+            dismissal: watch::Sender::new(false),
         })
     }
 
@@ -300,12 +306,19 @@ impl Gateway {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        if tokio::time::timeout_at(deadline, ended).await.is_err() {
+        let _ = tokio::time::timeout_at(deadline, ended).await;
+    }
+
+    /// Closes the clients that still have messages after [`stop`](Self::stop).
+    pub(super) async fn dismiss_clients(&self) {
+        if self.metrics.consumers.get() > 0 {
             warn!(
                 "clients of the gateway have not answered in time; their messages will be \
                 redelivered"
             );
         }
+        self.dismissal.send_replace(true);
+        self.stop(tokio::time::Instant::now() + DISMISSAL_TIME_MAX).await;
     }
 
     /// Connects to the member with the id `home`, through its gossip port. Several nodes may

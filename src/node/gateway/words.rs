@@ -1,6 +1,8 @@
 //! The words that a leg adds to its commands. Stock nsqds and older releases ignore them.
 
 use grapevine_broker::WorkerState;
+use grapevine_leases::JobLease;
+use grapevine_protocol::{MessageId, Moment};
 
 /// After `SUB topic channel`: the leg asks the node for its own messages alone.
 pub(crate) const NODE_SCOPE: &[u8] = b"scope=node";
@@ -43,9 +45,46 @@ pub(crate) fn worker_in(words: &[u8]) -> Option<WorkerState> {
     })
 }
 
+/// The state of a lease. As a response, it offers the lease to a leg that reports its worker. After
+/// `NOP`, a standalone gateway passes its worker's answer on with it.
+pub(crate) fn of_lease(lease: &JobLease, now: Moment) -> String {
+    format!("lease={}", lease.encode(now).map(|number| number.to_string()).join(","))
+}
+
+/// Reads the word of [`of_lease`].
+pub(crate) fn lease_in(words: &[u8], now: Moment) -> Option<JobLease> {
+    let numbers = str::from_utf8(words).ok()?.strip_prefix("lease=")?.split(',');
+    let numbers: Vec<u64> = numbers.map(|it| it.parse().ok()).collect::<Option<_>>()?;
+    JobLease::decode(numbers.try_into().ok()?, now)
+}
+
+/// After `NOP`: the gateway has taken the lease of this message over.
+pub(crate) fn of_taken_lease(id: MessageId) -> String {
+    format!("leased={id}")
+}
+
+/// Reads the word of [`of_taken_lease`].
+pub(crate) fn taken_lease_in(words: &[u8]) -> Option<MessageId> {
+    let id = str::from_utf8(words).ok()?.strip_prefix("leased=")?;
+    u64::from_str_radix(id, 16).ok().map(MessageId::from_u64)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_words_about_leases_are_read_as_they_were_written_and_no_others_are() {
+        let word = "lease=1,2,3,4,5,6,2,8,0,0,0";
+        assert_eq!(of_lease(&lease_in(word.as_bytes(), Moment(7)).unwrap(), Moment(7)), word);
+        for word in
+            ["lease=", "lease=1,2", "lease=1,2,3,4,5,6,2,8,0,0,0,0", "lease=-1,2,3,4,5,6,2,8,0,0,0"]
+        {
+            assert_eq!(lease_in(word.as_bytes(), Moment(7)), None, "{word}");
+        }
+        let id = MessageId::from_u64(0xabc);
+        assert_eq!(taken_lease_in(of_taken_lease(id).as_bytes()), Some(id));
+    }
 
     #[test]
     fn the_state_of_a_worker_is_read_as_it_was_written() {

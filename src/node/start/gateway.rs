@@ -115,11 +115,14 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     systemd::notify_ready();
     let reason = stopping.wait().await;
     info!(reason, "stopping");
-    let deadline = tokio::time::Instant::now() + Stop::answer_time(options.drain_on_stop);
+    let clock = grapevine_clock::Clock::start();
+    let steps = Stop::begin(clock.moment(), options.drain_on_stop, false);
+    let deadline = clock.instant(steps.with_stop_wait(options.stop_wait).end_of_workers());
     tokio::select! {
         () = gateway.stop(deadline) => {}
         _ = stopping.wait() => {}
     }
+    gateway.dismiss_clients().await;
     stop.send_replace(true);
     if let Some(watching) = watching {
         watching.abort();

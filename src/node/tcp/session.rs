@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use grapevine_broker::{DiskReads, Notifier, Pulled};
+use grapevine_broker::{DiskReads, Notifier, Pulled, WorkerState};
 use grapevine_clock::Clock;
 use grapevine_protocol::{
     ClientError, ClientSettings, ClientState, Command, Decoded, Decoder, Gate, Identify, Moment,
@@ -87,6 +87,10 @@ pub(crate) struct Session {
     legs: Option<Box<Legs>>,
     /// The last RDY, for a leg that opens later.
     ready: u64,
+    /// Beside a leg to the home: the client's leases at this node, which use up credits too.
+    own_leases: u64,
+    /// Whether jobs from that leg have lowered the RDY at this node.
+    is_own_ready_limited: bool,
     notifier: Notifier,
     /// Where the current command begins in the input.
     command_at: usize,
@@ -128,6 +132,8 @@ impl Session {
             command_at: 0,
             legs: None,
             ready: 0,
+            own_leases: 0,
+            is_own_ready_limited: false,
             notifier: Notifier::default(),
             client,
             settings,
@@ -408,6 +414,10 @@ impl Session {
                     Box::pin(legs.close(&mut self.output)).await;
                 }
                 self.answers.push(Answer::Ready(0));
+                // A gateway sends CLS also for a worker that has crashed.
+                if !self.notifier.reports_worker() {
+                    self.answers.push(Answer::Worker(WorkerState::Dismissed));
+                }
                 self.apply_answers();
                 self.respond(frame::CLOSE_WAIT);
                 Ok(())

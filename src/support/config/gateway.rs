@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Beginnings of the names of the flags that a gateway has in common with a node.
-const SHARED: [&str; 21] = [
+const SHARED: [&str; 22] = [
     "gateway-",
     "tls-",
     "auth-",
@@ -32,6 +32,7 @@ const SHARED: [&str; 21] = [
     "snappy",
     "topology-",
     "drain-on-stop",
+    "stop-wait",
     "log-format",
 ];
 

@@ -294,6 +294,10 @@ pub struct Options {
     /// replicas; a second signal stops at once
     #[arg(long, value_name = "duration", default_value = "0s", value_parser = duration)]
     pub drain_on_stop: Duration,
+    /// how long a shutdown lets the connected workers finish their running jobs; the gateway waits
+    /// 2s at least, and a second signal stops at once
+    #[arg(long, value_name = "duration", default_value = "0s", value_parser = duration)]
+    pub stop_wait: Duration,
     /// maximum topics and channels with their own series in /metrics; further ones are only counted
     #[arg(long, value_name = "int", default_value = "2000", value_parser = count)]
     pub max_metrics_names: u64,

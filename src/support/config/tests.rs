@@ -11,7 +11,7 @@ use super::*;
 const NSQD_FLAGS: &str = include_str!("nsqd_flags.txt");
 
 /// Flags that nsqd does not have.
-const OUR_FLAGS: [&str; 37] = [
+const OUR_FLAGS: [&str; 38] = [
     "check-config",
     "gateway-tcp-address",
     "gateway-http-address",
@@ -22,6 +22,7 @@ const OUR_FLAGS: [&str; 37] = [
     "auth-file",
     "cluster-name",
     "drain-on-stop",
+    "stop-wait",
     "durability",
     "forget-after",
     "gossip-address",

@@ -3,6 +3,7 @@
 mod address;
 mod autoscaler;
 mod limits;
+mod maintenance;
 mod outages;
 mod relay;
 mod secrets;

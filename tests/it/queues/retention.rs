@@ -372,9 +372,10 @@ fn a_replay_can_begin_while_a_drain_waits_for_a_consumer() {
     let mut consumer = leaving.consumer("t", "c", 1);
     consumer.message();
     leaving.post_ok("/drain", b"");
-    wait_for_replica(staying, 3);
-    assert_eq!(seek_oldest(staying)["waiting"], 0);
-    assert_delivers(staying, &ALL);
+    staying.wait_for_stat("t", "c", "in_flight_count", 1);
+    seek_oldest(staying);
+    drop(consumer);
+    staying.wait_for_stat("t", "c", "depth", 3);
 }
 
 #[test]

@@ -1,10 +1,11 @@
-//! Follows each job across all nodes, for the rules W1 to W5.
+//! Follows each job across all nodes, for the rules W1 to W5. `running` has W6 to W8.
 //!
 //! This ledger knows only what clients saw and what operators asked for. It never looks into a
 //! node, so a node that forgets something cannot make the ledger forget it too. All times are ns of
 //! the run.
 
 mod requests;
+mod running;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use grapevine_broker::{DeadLetter, DeadReason, Overflow, Rules};
 
 pub(crate) use self::requests::Effect;
 use self::requests::Requests;
+pub(crate) use self::running::{READY_WAIT_MAX, RunningJob, Worker};
 use super::process::{Answer, Delivered};
 use super::requests::SKEW_NS_MAX;
 use crate::oracle::Rule;
@@ -53,8 +55,8 @@ struct History {
     is_finished: bool,
     /// Whether any worker has failed at it, or is going to.
     has_failed: bool,
-    /// Whether it was running while nodes moved messages. Such a job may start again.
-    was_moved_running: bool,
+    /// Whether its first delivery came after a replay. It may have expired before that.
+    began_in_replay: bool,
 }
 
 /// One delivery.
@@ -62,7 +64,6 @@ struct History {
 struct Run {
     began_at: u64,
     attempts: u16,
-    is_open: bool,
 }
 
 /// A REQ that a node has accepted.
@@ -80,6 +81,7 @@ pub(crate) struct WorkerLedger {
     policies: Vec<Rules>,
     messages: BTreeMap<u64, Published>,
     jobs: BTreeMap<(u64, u32), Job>,
+    running: Vec<RunningJob>,
     letters: Vec<DeadLetter>,
     requests: Requests,
     has_had_fault: bool,
@@ -92,6 +94,7 @@ impl WorkerLedger {
             policies: vec![rules],
             messages: BTreeMap::new(),
             jobs: BTreeMap::new(),
+            running: Vec::new(),
             letters: Vec::new(),
             requests: Requests::default(),
             has_had_fault: false,
@@ -120,13 +123,6 @@ impl WorkerLedger {
         self.has_had_fault = true;
     }
 
-    /// Notes that a node stops, which does not wait for the jobs that are running.
-    pub(crate) fn note_stop(&mut self) {
-        for history in self.jobs.values_mut().flat_map(|job| job.histories.values_mut()) {
-            history.was_moved_running |= history.last.is_open;
-        }
-    }
-
     /// W1, W2 and W5: checks a job that a worker at `node` has got.
     pub(crate) fn delivered(
         &mut self,
@@ -138,8 +134,12 @@ impl WorkerLedger {
         let Delivered { id, attempts, number } = message;
         let published = self.messages[&number];
         let job = self.jobs.entry((number, channel)).or_default();
-        let history = job.histories.entry(id).or_default();
-        history.last = Run { began_at: now, attempts, is_open: true };
+        // A replay delivers each copy of a job, and a returned dead letter is a copy in the log.
+        let is_replayed =
+            self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
+        let first = History { began_in_replay: is_replayed, ..History::default() };
+        let history = job.histories.entry(id).or_insert(first);
+        history.last = Run { began_at: now, attempts };
         let broken = |rule: Rule, what: String| {
             Err(rule.broken(node, format!("channel=c{channel} message={number} {what}")))
         };
@@ -150,15 +150,12 @@ impl WorkerLedger {
         if now + SKEW_NS_MAX < due && job.returned_at.is_none() {
             return broken(NOT_EARLY, early(due));
         }
-        if self.has_had_fault || history.was_moved_running {
+        if self.has_had_fault {
             return Ok(());
         }
 
         let may_be_replayed =
             |since| self.requests.may_replay(channel, published.last_stored_at, since);
-        // A replay delivers each copy of a job, and a returned dead letter is a copy in the log.
-        let is_replayed =
-            self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
         if history.is_finished {
             if is_replayed {
                 return Ok(());
@@ -207,9 +204,8 @@ impl WorkerLedger {
                 let wait = self.policies.iter().map(wait).min().unwrap_or(delay);
                 history.requeue = Some(Requeue { of: history.last, due: now + nanos(wait) });
             }
-            Answer::Touch | Answer::Unseen => return,
+            Answer::Touch | Answer::Unseen => {}
         }
-        history.last.is_open = false;
     }
 
     /// W3: checks a dead letter that `node` has stored, and keeps it for the operator.
@@ -221,6 +217,7 @@ impl WorkerLedger {
     ) -> Result<(), Violation> {
         let job = self.jobs.entry((number, channel)).or_default();
         job.has_ended = true;
+        self.running.retain(|it| !it.is(channel, letter.message.id));
         self.letters.push(letter.clone());
         if letter.reason != DeadReason::MaxAttempts {
             return Ok(());
@@ -289,8 +286,12 @@ impl WorkerLedger {
         let drops = |rules: &Rules| {
             rules.message_ttl.is_some() || rules.overflow == Some(Overflow::DropOldest)
         };
+        // Without retention, a replay ends when its messages move.
+        let keeps_replays = self.policies.iter().all(|rules| rules.retention.is_some());
         let is_remembered = |history: &History| {
-            !self.has_had_fault && !history.was_moved_running && history.requeue.is_some()
+            !self.has_had_fault
+                && history.requeue.is_some()
+                && (keeps_replays || !history.began_in_replay)
         };
         self.policies.iter().any(drops)
             && job.returned_at.is_none()

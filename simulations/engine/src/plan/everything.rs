@@ -30,11 +30,16 @@ const OF_CHANNELS: [(&str, &[&str], f64); 5] = [
 /// The longest delays and jobs of a seed, in milliseconds. The last outlasts all procedures.
 const SPANS_MS: [u64; 3] = [200, 5_000, 60_000];
 
+/// The values of `-stop-wait`, in seconds.
+const STOP_WAITS: [u64; 3] = [0, 5, 20];
+
 /// What a run with all features has beside its named topic.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Everything {
     later_policies: String,
     job_max: Duration,
+    #[serde(default)]
+    stop_wait: Duration,
 }
 
 impl Everything {
@@ -68,8 +73,11 @@ impl Everything {
             replication_timeout: Duration::from_secs(1),
             mem_queue_size: 10_000,
         };
-        let everything =
-            Self { later_policies: policies(rng.draw(&[2]), replicas), job_max: span(2) };
+        let everything = Self {
+            later_policies: policies(rng.draw(&[2]), replicas),
+            job_max: span(2),
+            stop_wait: Duration::from_secs(STOP_WAITS[draw.pick(4, STOP_WAITS.len())]),
+        };
         BrokerPlan {
             durability,
             replicas,
@@ -84,6 +92,11 @@ impl Everything {
     /// The policies that an operator may set during the run.
     pub(crate) fn later_policies(&self) -> &str {
         &self.later_policies
+    }
+
+    /// How long a node that stops waits for its own workers.
+    pub(crate) const fn stop_wait(&self) -> Duration {
+        self.stop_wait
     }
 
     /// The longest time that a worker needs for a job.

@@ -34,6 +34,7 @@ mod homes;
 mod incarnations;
 mod jobs;
 mod keyed_publishers;
+mod leases;
 mod legs;
 mod messages;
 mod named;

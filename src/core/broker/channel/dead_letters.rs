@@ -51,6 +51,7 @@ impl Channel {
     /// Keeps a message until it is stored as a dead letter. Its key stays busy until then.
     pub(super) fn set_aside(&mut self, mut pending: PendingMessage, cause: DeadCause) {
         mutant!(FreesKeyBeforeDeadLetter, pending.turn = Turn::Waits);
+        pending.is_held = false;
         self.exhausted.insert(pending.id, cause);
         self.pending.add_in_flight(InFlightEntry {
             pending,
@@ -69,7 +70,9 @@ impl Channel {
         }
         let Some(&InFlightEntry { consumer, deadline, .. }) = self.pending.in_flight().get(id)
         else {
-            return false;
+            let Some(pending) = self.pending.take_held(id) else { return false };
+            self.set_aside(pending, cause);
+            return true;
         };
         mutant!(RejectedStaysInFlight, return true);
 

@@ -9,41 +9,50 @@
 //! A gateway's worker also has messages of other nodes. [`Pulled::is_isolated`] tells the gateway
 //! to keep these away, and its [`WorkerState`] says whether the worker had any in the end.
 //!
-//! Being a suspect is not saved. After a restart or a failover, that costs one more crash.
+//! A worker that has sent CLS has not crashed. Crashes are not saved, so a restart or a failover
+//! costs up to two more.
 //!
 //! [`Pulled::is_isolated`]: crate::Pulled::is_isolated
 
+use grapevine_leases::Disconnect;
+
 use super::Channel;
 use crate::consumers::Consumer;
-use crate::{ConsumerId, Now, Wakes, WorkerState};
+use crate::in_flight::PendingMessage;
+use crate::{ConsumerId, Now, Rules, Wakes, WorkerState};
 
-/// The attempt from which on a message is delivered alone after a lost connection, unless its last
-/// attempt comes sooner. One loss is usually a deployment, and should not slow a worker down.
-const FIRST_ISOLATED_ATTEMPT: u16 = 3;
+/// The number of lost workers after which a message is delivered alone, unless its last attempt
+/// comes sooner. One loss is usually a deployment, and should not slow a worker down.
+const CRASHES_BEFORE_ISOLATION: u8 = 2;
 
-/// Why a connection has ended, as far as that concerns its messages.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Disconnect {
-    /// The worker is gone, and it had one message.
-    WorkerWithOne,
-    /// The worker is gone, and it had several.
-    WorkerWithSeveral,
-    /// The gateway is gone without a word about its worker.
-    Gateway,
-    /// This node or the gateway stops.
-    Stop,
+/// Why the connection of a consumer has ended.
+pub(super) const fn disconnect_of(consumer: &Consumer) -> Disconnect {
+    match consumer.worker_state() {
+        Some(state) => state.disconnect(),
+        None if consumer.has_one_message() => Disconnect::WorkerWithOne,
+        None => Disconnect::WorkerWithSeveral,
+    }
 }
 
-impl Disconnect {
-    pub(super) const fn of(consumer: &Consumer) -> Self {
-        match consumer.worker_state() {
-            None if consumer.has_one_message() => Self::WorkerWithOne,
-            Some(WorkerState::LostWithOne) => Self::WorkerWithOne,
-            None | Some(WorkerState::Lost) => Self::WorkerWithSeveral,
-            Some(WorkerState::Ready { .. } | WorkerState::NotReady) => Self::Gateway,
-            Some(WorkerState::Dismissed) => Self::Stop,
-        }
+/// Notes in a message that its connection has ended. Returns whether its attempt has failed.
+pub(super) fn note_loss(message: &mut PendingMessage, why: Disconnect, rules: &Rules) -> bool {
+    let mut is_failure = why != Disconnect::Stop;
+    let Some(attempts_max) = rules.max_attempts.filter(|_| !mutant!(CrashEndsAllJobs)) else {
+        return is_failure;
+    };
+    if message.attempts >= attempts_max && why != Disconnect::WorkerWithOne {
+        message.attempts = attempts_max - 1;
+        is_failure = false;
     }
+    if matches!(why, Disconnect::WorkerWithOne | Disconnect::WorkerWithSeveral) {
+        message.crashes = message.crashes.saturating_add(1);
+        message.is_suspect = match attempts_max.saturating_sub(message.attempts) {
+            0 => false,
+            1 => true,
+            _ => message.crashes >= CRASHES_BEFORE_ISOLATION,
+        };
+    }
+    is_failure
 }
 
 impl Channel {
@@ -54,22 +63,7 @@ impl Channel {
     /// Takes back a message whose connection has ended.
     pub(super) fn take_back_lost(&mut self, id: u64, from: ConsumerId, why: Disconnect, now: Now) {
         let Ok(entry) = self.pending.owned(id, from) else { return };
-        let message = &mut entry.pending;
-        let mut is_failure = why != Disconnect::Stop;
-        if let Some(attempts_max) = self.rules.max_attempts
-            && !mutant!(CrashEndsAllJobs)
-        {
-            if message.attempts >= attempts_max && why != Disconnect::WorkerWithOne {
-                message.attempts = attempts_max - 1;
-                is_failure = false;
-            }
-            if matches!(why, Disconnect::WorkerWithOne | Disconnect::WorkerWithSeveral) {
-                let first_isolated = FIRST_ISOLATED_ATTEMPT.min(attempts_max);
-                message.is_suspect = (first_isolated - 1..attempts_max).contains(&message.attempts);
-            }
-        }
-
-        if is_failure {
+        if note_loss(&mut entry.pending, why, &self.rules) {
             self.pending.retry_later(id, from, &self.rules, now);
         } else {
             let _ = self.pending.give_back(id, from); // it was found above

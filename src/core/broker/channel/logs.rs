@@ -394,8 +394,9 @@ impl Channel {
     pub(crate) fn note_kept(&mut self, targets: &BTreeMap<LogId, Position>) {
         if self.is_ordered() {
             // The older messages of their keys must come first.
-            let is_replayed =
-                |it: &PendingMessage| targets.get(&it.log_id).is_some_and(|at| it.position >= *at);
+            let is_replayed = |it: &PendingMessage| {
+                !it.is_held && targets.get(&it.log_id).is_some_and(|at| it.position >= *at)
+            };
             for pending in self.drop_waiting(is_replayed) {
                 self.pending.add_behind(pending);
             }

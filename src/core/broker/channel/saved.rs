@@ -325,7 +325,7 @@ impl Channel {
         // were saved with a delay, it would come back as a deferred publish, which later messages
         // overtake.
         let due = self.pending.due_at(slot);
-        let due = due.filter(|_| pending.turn != Turn::Has || pending.attempts > 0);
+        let due = due.filter(|_| pending.turn != Turn::Has || pending.has_run());
         let (timestamp, deliver_at) =
             due.map_or((pending.timestamp, 0), |due| due.stored(pending.timestamp, now));
         let PendingMessage { log_id, position, id, attempts, .. } = *pending;

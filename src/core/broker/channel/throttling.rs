@@ -14,7 +14,7 @@ impl Channel {
     #[inline] // for each publish
     pub(super) fn allowance(&self) -> u64 {
         let Some(throttle) = &self.throttle else { return u64::MAX };
-        let delivered = self.pending.in_flight().len() - self.exhausted.len();
+        let delivered = self.running() - self.exhausted.len();
         // A worker that has rejected its job is still in the job's handler.
         throttle.allowance((delivered + self.consumers.rejected_len()) as u64)
     }

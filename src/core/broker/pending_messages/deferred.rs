@@ -63,7 +63,9 @@ impl Deferred {
         if list.len() == LIST_LEN_MAX {
             let upper = list.split_off(LIST_LEN_MAX / 2);
             // An allocator may keep the whole block of a list that only shrinks.
-            *list = list.drain(..).collect();
+            let mut lower = VecDeque::with_capacity(list.len());
+            lower.append(list);
+            *list = lower;
             self.lists.insert(key_of(&upper[0]), upper);
         }
         None

@@ -42,7 +42,7 @@ impl PendingMessages {
     fn begin_order(&mut self) {
         let mut key_queues = Box::<KeyQueues>::default();
         let mut begin = |pending: &mut PendingMessage| {
-            pending.turn = if pending.attempts > 0 { Turn::Has } else { Turn::Waits };
+            pending.turn = if pending.has_run() { Turn::Has } else { Turn::Waits };
             mutant!(ForgetsBusyKeysOnRestart, pending.turn = Turn::Waits);
             if pending.turn == Turn::Has {
                 key_queues.begin_turn(pending);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::{ControlFlow, Range};
 
+use grapevine_leases::JobLease;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
     Attempt, ChapterName, Disk, Finished, Found, Log, LogId, Position, PriorAttempts, Ranges,
@@ -33,6 +34,8 @@ pub struct KnownChapter {
     pub began_as_backlog: bool,
     /// Earlier deliveries of unfinished messages.
     pub prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
+    /// The leases of the topic. The chapter may have their messages.
+    pub leases: Vec<(ChannelName, Vec<JobLease>)>,
 }
 
 impl KnownChapter {

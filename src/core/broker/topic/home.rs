@@ -28,12 +28,12 @@ impl<D: Disk> Topic<D> {
     /// Whether the topic delivers, unless the process has just stood still.
     #[inline] // for each pull
     pub(crate) fn may_deliver(&self) -> bool {
-        self.gate.may_deliver(self.logs.chapter_count() > 0)
+        !self.has_ended_deliveries && self.gate.may_deliver(self.logs.chapter_count() > 0)
     }
 
     #[inline] // for each pull
     pub(crate) fn delivers(&self, now: Now) -> bool {
-        self.gate.delivers(now.mono, self.logs.chapter_count() > 0)
+        !self.has_ended_deliveries && self.gate.delivers(now.mono, self.logs.chapter_count() > 0)
     }
 
     /// Whether the topic has stored or delivered messages as a home, since its gate was last

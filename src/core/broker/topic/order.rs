@@ -95,7 +95,8 @@ pub(crate) fn blocked<D: Disk>(
                 }
             });
         }
-        let is_in_flight = channel.pending().in_flight().get(id).is_some();
+        let is_in_flight =
+            channel.pending().in_flight().get(id).is_some() || channel.pending().held(id).is_some();
         Blocked { id, attempts, is_in_flight, behind: behind as u64, key }
     });
     all.collect()

@@ -228,7 +228,7 @@ fn pending_in(
     state: MessageState,
     now: Now,
 ) -> impl Iterator<Item = (&PendingMessage, Seen)> {
-    let in_state = all.iter().filter(move |(slot, _)| state_of(*slot) == state);
+    let in_state = all.iter().filter(move |(slot, pending)| state_of(*slot, pending) == state);
     in_state.map(move |(slot, pending)| {
         let (due, consumer) = due_and_consumer(all, slot, now);
         let seen = Seen::of(pending.id, pending.timestamp);
@@ -236,10 +236,11 @@ fn pending_in(
     })
 }
 
-const fn state_of(slot: Slot) -> MessageState {
+const fn state_of(slot: Slot, pending: &PendingMessage) -> MessageState {
     match slot {
         Slot::Ready(_) | Slot::Behind(..) => MessageState::Waiting,
         Slot::InFlight(_) => MessageState::InFlight,
+        Slot::Deferred(..) if pending.is_held => MessageState::InFlight,
         Slot::Deferred(..) => MessageState::Deferred,
     }
 }

@@ -486,7 +486,7 @@ impl Updates {
 
     /// Notes the attempts of a message. `due` is the end of its delay, or 0 if it has none.
     pub(crate) fn note_attempts(&mut self, pending: &PendingMessage, due: i64) {
-        if pending.log_id.is_chapter() && pending.attempts > 0 {
+        if pending.log_id.is_chapter() && pending.has_run() {
             self.attempts.push((
                 pending.log_id,
                 pending.position.seq,

@@ -378,7 +378,7 @@ impl Seek {
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match (step, self.coverage) {
             (Some(step), _) if self.drops && pending.position < step.target => false,
-            (Some(step), _) => pending.position < step.kept_until || pending.attempts > 0,
+            (Some(step), _) => pending.position < step.kept_until || pending.has_run(),
             (None, Coverage::AllLogs) => !(self.drops && self.target.is_after(pending.stamp())),
             (None, Coverage::Chapter(_)) => true,
         }

@@ -195,9 +195,11 @@ impl<D: Disk> Topic<D> {
         result
     }
 
-    /// The number of deliveries of a message that is in flight.
+    /// The number of deliveries of a message that is in flight or held.
     pub fn attempts(&self, channel: &str, id: u64) -> Option<u16> {
-        Some(self.channels.get(channel)?.pending().in_flight().get(id)?.pending.attempts)
+        let pending = self.channels.get(channel)?.pending();
+        let in_flight = pending.in_flight().get(id).map(|entry| &entry.pending);
+        Some(in_flight.or_else(|| pending.held(id))?.attempts)
     }
 
     fn channel(&mut self, channel: &str) -> Result<&mut Channel, Unanswered> {

@@ -52,6 +52,7 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
         self.last.number += 1;
         let channels = new.listed.iter().map(|name| (Reader::of(name), Ranges::new())).collect();
         let known = KnownChapter {
+            leases: Vec::new(),
             channels,
             began_as_backlog: new.began_as_backlog,
             ..KnownChapter::default()

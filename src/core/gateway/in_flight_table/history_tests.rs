@@ -316,6 +316,7 @@ impl World {
                 self.waiting.insert(number, Arrival { is_touched: true, ..arrival });
                 self.send(node, Command::Touch(arrival.id));
             }
+            Step::TakeLease(..) => unreachable!("no node of this model gives leases"),
             Step::GiveBack(node, id) => {
                 let (number, arrival) = self.find_waiting(node, id);
                 let is_due = self.now >= arrival.at + self.wait_max(&arrival);

@@ -321,17 +321,13 @@ fn a_claim_goes_back_to_the_home_that_it_has_replaced_unless_it_was_used() {
 }
 
 #[test]
-fn a_home_that_drains_waits_for_long_jobs_but_for_a_planted_bug() {
-    let recalls = || {
-        let mut nodes = with_home(2);
-        nodes.hold_messages(0);
-        nodes.drain(0);
-        nodes.run(2 * Config::default().takeover_after);
-        assert_eq!(nodes.role(0), HomeRole::StoresOnly);
-        nodes.will_recall(0)
-    };
-    assert!(!recalls());
-    assert!(!IS_AVAILABLE || plant(Some(Mutant::DrainRecallsLongJobs), recalls));
+fn a_home_that_drains_takes_back_the_messages_that_have_no_leases() {
+    let mut nodes = with_home(2);
+    nodes.hold_messages(0);
+    nodes.drain(0);
+    nodes.run(SECOND);
+    assert_eq!(nodes.role(0), HomeRole::StoresOnly);
+    assert!(nodes.will_recall(0));
 }
 
 #[test]

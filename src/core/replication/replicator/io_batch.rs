@@ -78,6 +78,7 @@ impl Output {
             | Self::SaveIds(_)
             | Self::ForgetIds(_)
             | Self::Rejoined
+            | Self::LeasesChanged { .. }
             | Self::CheckDisk => None,
         }
     }

@@ -22,6 +22,7 @@ impl Output {
             Self::HomeChanged { topic, .. }
             | Self::AddIds { topic, .. }
             | Self::AddRetries { topic, .. }
+            | Self::LeasesChanged { topic, .. }
             | Self::ReadIds(topic)
             | Self::SaveIds(topic)
             | Self::ForgetIds(topic) => Some(topic),

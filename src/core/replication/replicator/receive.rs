@@ -154,6 +154,7 @@ impl Replicator {
 
         self.send_all_nodes(from);
         self.send_absences(from);
+        self.send_all_leases(now, from);
         self.announce_capacity(from);
         self.node_reached(now, from, &HeldTopics::of_greeting(payload));
         Ok(())
@@ -210,9 +211,9 @@ impl Replicator {
             | Payload::Home(_)
             | Payload::DedupIds { .. }
             | Payload::Retries { .. }
+            | Payload::Leases { .. }
             | Payload::HasRetained(_)
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
-
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
             Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
 
@@ -286,6 +287,9 @@ impl Replicator {
             Payload::Retries { channels, records } => {
                 let retries = decode_retries(&channels, &records)?;
                 self.outputs.push_back(Output::AddRetries { topic, retries });
+            }
+            Payload::Leases { channel, leases } => {
+                self.receive_leases(now, &topic, channel, leases)?
             }
             Payload::HasRetained(has_any) => self.receive_has_retained(from, topic, has_any),
             Payload::ForgetIds => self.outputs.push_back(Output::ForgetIds(topic)),

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::LEG_TIMEOUT;
 use crate::gateway::Connected;
-use crate::gateway::words::{COUNTED, NOT_COUNTED, UNSEEN, of_worker};
+use crate::gateway::words::{COUNTED, NOT_COUNTED, UNSEEN, of_taken_lease, of_worker};
 use crate::tcp::session::Answer;
 
 /// A subscribed connection.
@@ -23,7 +23,7 @@ pub(super) struct Leg {
     worker_state: Option<WorkerState>,
     /// Whether the node has confirmed CLS.
     is_closed: bool,
-    /// The time of its last message.
+    /// The time of its last message, lease or answer. A leg must not end before it has sent that.
     active_at: Moment,
 }
 
@@ -85,7 +85,7 @@ impl Leg {
         }
     }
 
-    fn send_words(&mut self, words: &[u8]) {
+    pub(super) fn send_words(&mut self, words: &[u8]) {
         let commands = self.to.wire.commands();
         let at = commands.len();
         request::nop(commands);
@@ -104,6 +104,7 @@ impl Leg {
                 request::add_words(commands, at, UNSEEN);
             }
             Answer::Worker(state) => self.send_words(of_worker(state).as_bytes()),
+            Answer::LeaseTaken(id) => self.send_words(of_taken_lease(id).as_bytes()),
             Answer::Touch(id) => request::touch(commands, id),
             Answer::Ready(count) => {
                 request::rdy(commands, usize::try_from(count).unwrap_or(usize::MAX));

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use grapevine_broker::Signal as _;
 use grapevine_client::ClientError as LegError;
 use grapevine_gateway::Timeouts;
 use grapevine_protocol::{ClientError, Code, request};
@@ -15,6 +16,7 @@ use super::{Leg, Legs, Reach};
 use crate::gateway::directory::{Listed, OWN};
 use crate::gateway::words::NODE_SCOPE;
 use crate::gateway::{Connected, relay};
+use crate::listener::stopped;
 
 /// The sources of the addresses of nodes: the directory, and the own node for a new topic.
 const LISTED: usize = 0;
@@ -26,6 +28,8 @@ pub(super) enum Event {
     Role(watch::Receiver<HomeRole>),
     Opened(String, Box<Result<Connected, LegError>>),
     Stopping,
+    /// The gateway waits for its clients no longer.
+    Dismissed,
 }
 
 /// How the nodes have answered SUB so far.
@@ -129,7 +133,13 @@ impl Legs {
             Event::Stopping => {
                 self.is_stopping = true;
                 self.begin_closing();
+                let dismissal = stopped(self.gateway.dismissal.subscribe());
+                self.events.spawn(async move {
+                    dismissal.await;
+                    Event::Dismissed
+                });
             }
+            Event::Dismissed => self.client.wake.close(),
         }
     }
 
@@ -177,6 +187,7 @@ impl Legs {
         let timeouts = timeouts.with_free_returns(to.wire.takes_unseen_requeues());
         self.in_flight_table.opened(self.last_id, to.terms, timeouts);
         let mut leg = Leg::new(to, is_listed, self.gateway.clock.moment());
+        self.repeat_lease_reports(&mut leg);
         if self.is_closing {
             leg.close();
         }

@@ -72,6 +72,12 @@ impl NewLetter {
         self.id
     }
 
+    /// Whether a worker has a lease for the message.
+    pub(in crate::http) fn has_lease(&self, node: &Node) -> bool {
+        let lease = node.registry.executor().lease(&self.topic, &self.channel, self.id);
+        lease.is_some_and(|lease| lease.is_running(node.registry.clock().moment()))
+    }
+
     /// Lets `set_aside` take the message from its consumers, and returns when the letter is stored.
     pub(in crate::http) async fn store(
         &self,

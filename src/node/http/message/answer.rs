@@ -16,7 +16,7 @@ use super::answered::{
 use super::pass_on::pass_all_on;
 use super::{
     BODY_BYTES_MAX, COUNT_MAX, Caller, FINISH_PATH, NODE_UNREACHABLE, REJECT_PATH, REQUEUE_PATH,
-    reject, time,
+    leased, reject, time,
 };
 use crate::Node;
 use crate::gateway::http_consumer::{AnswerError, Verdict};
@@ -68,6 +68,26 @@ async fn answer_here(node: &Node, receipt: &Receipt, verdict: Verdict<'_>) -> Re
     letter.store(node, http_consumer.topic(), answering).await
 }
 
+/// Answers a delivery of this node, or a lease. Returns `None` if the receipt must go to its node.
+async fn answer_if_known(
+    node: &Arc<Node>,
+    caller: &Caller,
+    receipt: &Receipt,
+    verdict: Verdict<'_>,
+) -> Option<Result<(), Failure>> {
+    let (own, _) = node.registry.replication().identity();
+    if receipt.node != own {
+        return leased::answer(node, caller, receipt, verdict).await;
+    }
+    let result = answer_here(node, receipt, verdict).await;
+    if result == Err(NOT_IN_FLIGHT)
+        && let Some(result) = leased::answer(node, caller, receipt, verdict).await
+    {
+        return Some(result);
+    }
+    Some(result.map_err(|error| Failure::here(&node.options, error)))
+}
+
 pub(super) async fn answer(
     State(node): State<Arc<Node>>,
     caller: Caller,
@@ -95,23 +115,25 @@ pub(super) async fn answer(
         1..=COUNT_MAX => {}
         _ => return Err(ApiError::bad_request("TOO_MANY_RECEIPTS")),
     }
-    let (own, _) = node.registry.replication().identity();
+    let failure = |error| Failure::here(&node.options, error);
     let mut answered = Answered::default();
     let mut far = BTreeMap::<_, Vec<_>>::new();
     for text in texts {
         let receipt = Receipt::parse(text).ok_or(INVALID_RECEIPT);
-        let result = match receipt.and_then(|it| caller.check(&it.topic, &it.channel).map(|()| it))
+        let receipt = match receipt.and_then(|it| caller.check(&it.topic, &it.channel).map(|()| it))
         {
-            Err(error) => Err(error),
-            Ok(receipt) if receipt.node == own => answer_here(&node, &receipt, verdict).await,
-            // Another node has the address today. Passing the receipt on could go in circles.
-            Ok(_) if has("scope") => Err(NODE_UNREACHABLE),
-            Ok(receipt) => {
-                far.entry(receipt.node).or_default().push(text.to_owned());
+            Ok(receipt) => receipt,
+            Err(error) => {
+                answered.add(text, Err(failure(error)));
                 continue;
             }
         };
-        answered.add(text, result.map_err(|error| Failure::here(&node.options, error)));
+        match answer_if_known(&node, &caller, &receipt, verdict).await {
+            Some(result) => answered.add(text, result),
+            // Another node has the address today. Passing the receipt on could go in circles.
+            None if has("scope") => answered.add(text, Err(failure(NODE_UNREACHABLE))),
+            None => far.entry(receipt.node).or_default().push(text.to_owned()),
+        }
     }
     let parameter = match verdict {
         Verdict::Requeue(delay) => format!("&delay={}ms", delay.as_millis()),
@@ -121,5 +143,6 @@ pub(super) async fn answer(
     };
     let target = format!("{path}?scope=node{parameter}");
     answered.merge(pass_all_on(&node, &caller, &target, far).await);
+    leased::answer_unreachable(&node, &caller, &mut answered, verdict).await;
     Ok(answered.into_response())
 }

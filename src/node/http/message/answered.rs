@@ -132,6 +132,20 @@ impl Answered {
         }
     }
 
+    /// The receipts whose nodes have not answered.
+    pub(super) fn unreachable(&self) -> Vec<String> {
+        let refused = self.refused.iter().filter(|it| it.message == NODE_UNREACHABLE.code);
+        refused.map(|it| it.receipt.clone()).collect()
+    }
+
+    /// Replaces the refusal of a receipt.
+    pub(super) fn replace(&mut self, receipt: &str, result: Result<(), Failure>) {
+        if let Some(index) = self.refused.iter().position(|it| it.receipt == receipt) {
+            self.refused.remove(index);
+        }
+        self.add(receipt, result);
+    }
+
     /// Adds the results of another node.
     pub(super) fn merge(&mut self, other: Self) {
         self.done += other.done;

@@ -7,6 +7,7 @@
 
 mod answer;
 mod answered;
+mod leased;
 mod pass_on;
 mod reject;
 mod take;

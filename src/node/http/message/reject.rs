@@ -6,13 +6,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::response::IntoResponse as _;
 use grapevine_http::{ApiError, Outcome, Query};
 use grapevine_net::task::Tasks;
 use grapevine_protocol::MessageId;
 use grapevine_remote::servers::query_of;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::answered::{Answered, Failure, NOT_IN_FLIGHT};
 use super::pass_on::{other_nodes, pass_on};
@@ -21,6 +22,12 @@ use crate::Node;
 use crate::gateway::NODE_TIMEOUT;
 use crate::http::dead_letters::make::{FULL, NOT_STORED, NewLetter, detail_of};
 
+/// How long a rejection looks for a message with a lease, which may be between two nodes.
+const MOVE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Time between two searches for it.
+const SEARCH_PERIOD: Duration = Duration::from_millis(100);
+
 pub(super) async fn by_id(node: Arc<Node>, caller: Caller, query: &Query) -> Outcome {
     let letter = NewLetter::of(query)?;
     caller.check(letter.topic(), letter.channel())?;
@@ -28,11 +35,23 @@ pub(super) async fn by_id(node: Arc<Node>, caller: Caller, query: &Query) -> Out
     let rejection = Arc::new(Rejection { node, caller, letter, detail: detail_of(query)?.into() });
     let result = match query.first("scope") {
         Some(_) => rejection.here().await,
-        None => rejection.anywhere().await,
+        None => rejection.wherever_it_moves().await,
     };
     let mut answered = Answered::default();
     answered.add(&id, result);
     Ok(answered.into_response())
+}
+
+/// Rejects a message at the node that has it.
+pub(super) async fn anywhere(
+    node: &Arc<Node>,
+    caller: &Caller,
+    letter: NewLetter,
+    detail: &str,
+) -> Result<(), Failure> {
+    let rejection =
+        Rejection { node: Arc::clone(node), caller: caller.clone(), letter, detail: detail.into() };
+    Arc::new(rejection).wherever_it_moves().await
 }
 
 struct Rejection {
@@ -43,6 +62,18 @@ struct Rejection {
 }
 
 impl Rejection {
+    async fn wherever_it_moves(self: Arc<Self>) -> Result<(), Failure> {
+        let deadline = Instant::now() + MOVE_WAIT_MAX;
+        loop {
+            let result = Arc::clone(&self).anywhere().await;
+            let is_missing = result.as_ref().is_err_and(|failure| !has_message(failure));
+            if !is_missing || !self.letter.has_lease(&self.node) || Instant::now() >= deadline {
+                return result;
+            }
+            sleep(SEARCH_PERIOD).await;
+        }
+    }
+
     async fn anywhere(self: Arc<Self>) -> Result<(), Failure> {
         let not_in_flight = Failure::here(&self.node.options, NOT_IN_FLIGHT);
         let mut asked = Asked { replies: Tasks::default(), failure: not_in_flight.clone() };

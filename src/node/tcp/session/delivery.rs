@@ -15,6 +15,7 @@ use grapevine_broker::{
     ConsumerId, ConsumerSettings, DiskReads, Locality, Now, Pull, PullLimits, Pulled,
     SubscribeError, Unanswered, Wakes, WorkerState,
 };
+use grapevine_leases::JobLease;
 use grapevine_protocol::{
     ChannelName, ClientError, ClientState, MessageId, Moment, TopicName, Verb, frame,
 };
@@ -23,7 +24,8 @@ use tracing::error;
 use super::{PULL_BYTES_MAX, Session};
 use crate::gateway::legs::Legs;
 use crate::gateway::words::{
-    COUNTED, END_ISOLATION, ISOLATE, NODE_SCOPE, NOT_COUNTED, UNSEEN, worker_in,
+    COUNTED, END_ISOLATION, ISOLATE, NODE_SCOPE, NOT_COUNTED, UNSEEN, lease_in, of_lease,
+    taken_lease_in, worker_in,
 };
 use crate::health::DISK_HANGS;
 use crate::stalls::DiskWait;
@@ -46,6 +48,8 @@ pub(crate) enum Answer {
     Ready(u64),
     /// A gateway reports the state of its client.
     Worker(WorkerState),
+    /// A gateway has taken the lease of a message over.
+    LeaseTaken(MessageId),
 }
 
 impl Answer {
@@ -55,7 +59,7 @@ impl Answer {
             Self::Finish(id) | Self::Requeue(id, _) | Self::Unseen(id) | Self::Touch(id) => {
                 Some(id)
             }
-            Self::Ready(_) | Self::Worker(_) => None,
+            Self::Ready(_) | Self::Worker(_) | Self::LeaseTaken(_) => None,
         }
     }
 }
@@ -162,14 +166,30 @@ impl Session {
         match self.decoder.words() {
             COUNTED => self.client.wake.set_counted_elsewhere(false),
             NOT_COUNTED => self.client.wake.set_counted_elsewhere(true),
+            _ if !self.settings.rings || self.subscription.is_none() => {}
             words => {
-                let is_leg = self.settings.rings && self.subscription.is_some();
-                let state = worker_in(words).filter(|_| is_leg)?;
-                self.notifier.enable_isolation();
-                return Some(Answer::Worker(state));
+                if let Some(state) = worker_in(words) {
+                    self.notifier.enable_isolation();
+                    return Some(Answer::Worker(state));
+                }
+                if let Some(lease) = lease_in(words, self.port.clock.moment()) {
+                    self.pass_on_lease(lease);
+                }
+                return taken_lease_in(words).map(Answer::LeaseTaken);
             }
         }
         None
+    }
+
+    /// Passes the state of a lease from a standalone gateway to all nodes.
+    fn pass_on_lease(&self, lease: JobLease) {
+        let Some(Subscription { topic, channel, .. }) = &self.subscription else { return };
+        let Some(registry) = &self.port.registry else { return };
+        // Only a node begins a lease. Another leg may have brought the outcome already.
+        let known = registry.executor().lease(topic.name(), channel, lease.id());
+        if known.is_some_and(|it| it.serial() == lease.serial() && it.outcome().is_none()) {
+            registry.executor().report_leases(topic.name(), channel, &[lease]);
+        }
     }
 
     /// The topic of the subscription.
@@ -223,6 +243,7 @@ impl Session {
             self.pulled.has_more = legs.turn(&mut self.output);
             self.end_closed_leg();
         }
+        self.limit_own_ready();
         let Some(subscription) = &self.subscription else {
             return Ok(());
         };
@@ -237,6 +258,18 @@ impl Session {
         let (refused, notification, pulled) =
             subscription.topic.with_at(now, |core, now, wakes| {
                 let refused = apply_locked(answers, core, now, wakes, channel, id, output);
+                if self.notifier.reports_worker() {
+                    for lease in core.take_untold_leases(channel, id) {
+                        frame::response(output, of_lease(&lease, now.mono).as_bytes());
+                        self.has_responses = true;
+                    }
+                }
+                if self.legs.is_some() {
+                    let before =
+                        std::mem::replace(&mut self.own_leases, core.leases_of(channel, id));
+                    // The next turn gives their credits to the leg.
+                    self.pulled.has_more |= self.own_leases != before;
+                }
                 let pull = Pull { channel, consumer: id, limits, reads: &mut self.disk_reads };
                 let pulled = core.pull_with(pull, now, wakes, &mut |message| {
                     frame::message(
@@ -328,6 +361,10 @@ fn apply_locked(
             }
             Answer::Worker(state) => {
                 core.set_worker_state(channel, by, state);
+                continue;
+            }
+            Answer::LeaseTaken(id) => {
+                let _ = number(&id).map(|id| core.leave_lease_to_gateway(channel, by, id));
                 continue;
             }
             Answer::Finish(id) => {

@@ -15,7 +15,7 @@ use grapevine_protocol::{ClientError, ClientState};
 use grapevine_replication::HomeRole;
 use tokio::time::timeout;
 
-use super::Session;
+use super::{Answer, Session};
 use crate::forward;
 use crate::gateway::legs::Legs;
 use crate::gateway::words::NODE_SCOPE;
@@ -62,9 +62,27 @@ impl Session {
             (HomeRole::Follows(_), None) => self.legs = self.leg_to_home(),
             // The earlier home still takes the answers to what the client holds.
             (HomeRole::NoHome, Some(legs)) => legs.begin_closing(),
-            // The earlier home has taken its messages back, and they come again from here.
-            (HomeRole::Serves, Some(_)) => self.end_legs(),
+            (HomeRole::Serves, Some(legs)) if legs.running() == 0 => self.end_legs(),
+            // The leg stays only for the answers to the jobs that have moved here.
+            (HomeRole::Serves, Some(legs)) => {
+                self.client.wake.set_forwarded(false);
+                legs.set_ready(0);
+            }
+            (HomeRole::Follows(_), Some(legs)) => {
+                self.client.wake.set_forwarded(true);
+                legs.set_ready(self.ready.saturating_sub(self.own_leases));
+            }
             _ => {}
+        }
+    }
+
+    /// Keeps the credits of the jobs that came through the leg from the subscription at this node.
+    pub(super) fn limit_own_ready(&mut self) {
+        let legs = self.legs.as_ref().filter(|_| self.subscription.is_some());
+        let running = legs.map_or(0, |legs| legs.running());
+        let was_limited = std::mem::replace(&mut self.is_own_ready_limited, running > 0);
+        if (was_limited || running > 0) && self.protocol.state != ClientState::Closing {
+            self.answers.push(Answer::Ready(self.ready.saturating_sub(running)));
         }
     }
 

@@ -174,35 +174,37 @@ fn late_messages_of_a_home_that_had_just_restarted_come_before_newer_ones() {
 }
 
 #[test]
-fn a_drain_waits_for_a_job_that_takes_longer_than_a_failover() {
+fn a_home_that_drains_moves_at_once_and_a_running_job_keeps_its_key() {
     let homed = Homed::with(1, &["-takeover-after=1s"]);
     assert!(!is_repeat(homed.node(1), "long") && !is_repeat(homed.node(1), "next"));
-    let mut consumer = homed.node(1).consumer("t", "c", 1);
+    let mut consumer = homed.node(1).consumer("t", "c", 2);
     let (id, _, _) = consumer.message();
     homed.node(0).post_ok("/drain", b"");
     assert_eq!(consumer.frame_or_silence(Duration::from_secs(3)), Frame::Silence);
-    assert!(is_home(homed.node(0)) && !is_repeat(homed.node(1), "meanwhile"));
+    home_among(&homed.cluster, &[1]);
+    assert!(!is_repeat(homed.node(1), "meanwhile"));
     consumer.command(&format!("FIN {id}"), None);
     assert_eq!([consumer.take(), consumer.take()], ["next", "meanwhile"]);
     assert!(is_home(homed.node(1)));
 }
 
 #[test]
-fn a_stop_waits_for_a_job_that_takes_longer_than_a_move() {
+fn a_home_that_stops_moves_at_once_and_a_running_job_keeps_its_key() {
     let mut homed = Homed::with(1, &["-replicas=2"]);
     assert!(!is_repeat(homed.node(1), "long") && !is_repeat(homed.node(1), "next"));
-    let mut consumer = homed.node(1).consumer("t", "c", 1);
+    let mut consumer = homed.node(1).consumer("t", "c", 2);
     let (id, _, _) = consumer.message();
     homed.cluster.nodes[0].signal(rustix::process::Signal::TERM);
     assert_eq!(consumer.frame_or_silence(Duration::from_secs(5)), Frame::Silence);
-    assert!(is_home(homed.node(0)) && !is_repeat(homed.node(1), "meanwhile"));
+    home_among(&homed.cluster, &[1]);
+    assert!(!is_repeat(homed.node(1), "meanwhile"));
     consumer.command(&format!("FIN {id}"), None);
     assert_eq!([consumer.take(), consumer.take()], ["next", "meanwhile"]);
     assert!(homed.cluster.nodes[0].wait().success());
 }
 
 #[test]
-fn a_message_that_a_stopping_home_takes_back_costs_no_attempt() {
+fn a_job_comes_again_with_its_attempts_if_its_worker_is_lost_after_a_move() {
     for replicas in ["-replicas=1", "-replicas=2"] {
         let mut homed = Homed::with(1, &[replicas]);
         assert!(!is_repeat(homed.node(1), "held"));
@@ -210,8 +212,9 @@ fn a_message_that_a_stopping_home_takes_back_costs_no_attempt() {
         assert_eq!(first.message().1, 1);
         first.command("RDY 0", None);
         assert!(homed.cluster.nodes[0].terminate().success());
+        drop(first);
         let (_, attempts, body) = homed.node(1).consumer("t", "c", 1).message();
-        assert_eq!((attempts, body.as_str()), (1, "held"), "{replicas}");
+        assert_eq!((attempts, body.as_str()), (2, "held"), "{replicas}");
     }
 }
 

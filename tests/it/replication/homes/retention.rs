@@ -112,15 +112,12 @@ fn a_home_whose_disk_becomes_full_moves_with_its_retained_messages() {
     homed.node(0).create_channel("t", "ends-the-chapter");
     homed.node(0).post_ok("/channel/delete?topic=t&channel=ends-the-chapter", b"");
     assert_says(homed.node(0), "status -wait", 0, "");
-    // The move waits for this consumer.
     assert!(!is_repeat(homed.node(0), "held"));
     let mut consumer = homed.node(0).consumer("t", "c", 1);
     let (id, ..) = consumer.message();
 
     disk.begin();
     assert_eq!(homed.node(0).post("/pub?topic=t", b"refused").status, 503);
-    let preview = || homed.node(0).get("/channel/seek?topic=t&channel=c&to=oldest").json();
-    for_a_while(Duration::from_secs(3), "the home retains them", || preview()["waiting"] == 3);
     consumer.command("RDY 0", None);
     consumer.command(&format!("FIN {id}"), None);
     home_among(&homed.cluster, &[1]);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use grapevine_broker::{Notifier, WorkerState};
+use grapevine_leases::WireLease;
 use grapevine_protocol::frame::Notification;
 
 use super::pipe::Pipe;
@@ -18,6 +19,8 @@ pub(crate) enum Command {
     Answer(u64, Answer),
     /// The state of the consumer.
     Worker(WorkerState),
+    /// The gateway has taken the lease of this message over.
+    LeaseTaken(u64),
     /// CLS.
     Close,
     /// The end of the connection.
@@ -31,6 +34,7 @@ pub(crate) enum Frame {
     Notification(Notification),
     /// Whether the consumer must have one message at a time.
     Isolation(bool),
+    Lease(WireLease),
     /// `CLOSE_WAIT`.
     Closed,
     /// The end of the connection.

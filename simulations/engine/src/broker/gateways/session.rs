@@ -6,10 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_broker::WorkerState;
 use grapevine_gateway::{InFlightTable, Step, Terms, Timeouts, UNLISTED_IDLE_MAX};
+use grapevine_leases::{Answer as LeaseAnswer, JobLease, Outcome};
 use grapevine_protocol::frame::{Message, Notification};
 use grapevine_protocol::{MessageId, Moment};
 
 use super::Frame;
+use crate::broker::Subscription;
 use crate::broker::process::{Answer, MSG_TIMEOUT_MAX};
 
 /// What a node says of itself in IDENTIFY, with its defaults.
@@ -35,6 +37,8 @@ pub(crate) struct Session {
     gateway: usize,
     table: InFlightTable,
     legs: BTreeMap<u32, OpenLeg>,
+    /// For the ledgers: where each message with a lease came from, and its number, by id.
+    origins: BTreeMap<u64, (Subscription, u64)>,
     /// The consumer's RDY.
     ready: u64,
     is_closing: bool,
@@ -51,6 +55,7 @@ impl Session {
             gateway,
             table: InFlightTable::default(),
             legs: BTreeMap::new(),
+            origins: BTreeMap::new(),
             ready: 0,
             is_closing: false,
             armed: Moment::MAX,
@@ -133,6 +138,11 @@ impl Session {
             Frame::Notification(Notification::Ready) => self.table.notified(leg.into()),
             Frame::Notification(Notification::Idle) => self.table.notified_idle(leg.into(), now),
             Frame::Isolation(is_isolated) => self.table.set_isolated(leg.into(), is_isolated),
+            Frame::Lease(numbers) => {
+                open.active_at = now;
+                let lease = JobLease::decode(numbers, now).expect("a node has written it");
+                self.table.leased(leg.into(), lease, now);
+            }
             Frame::Closed => open.is_closed = true,
             Frame::End => self.lose_leg(leg),
         }
@@ -146,6 +156,37 @@ impl Session {
             Answer::Finish | Answer::Requeue(_) | Answer::Unseen => self.table.answered(id, now),
         };
         leg.map(|leg| leg as u32)
+    }
+
+    pub(crate) fn note_origin(&mut self, id: u64, from: Subscription, number: u64) {
+        self.origins.insert(id, (from, number));
+    }
+
+    /// Takes the consumer's answer if its message has a lease. Returns whether it has.
+    pub(crate) fn answer_lease(&mut self, id: u64, answer: Answer, now: Moment) -> bool {
+        let answer = match answer {
+            Answer::Finish => LeaseAnswer::End(Outcome::Finished),
+            Answer::Requeue(delay) => LeaseAnswer::End(Outcome::Requeued(delay)),
+            Answer::Unseen => LeaseAnswer::End(Outcome::Unseen),
+            Answer::Touch => LeaseAnswer::Touch(None),
+        };
+        self.table.answer_lease(MessageId::from_u64(id), answer, now)
+    }
+
+    /// Ends all leases, because the connection ends.
+    pub(crate) fn lose_leases(&mut self, now: Moment) {
+        self.table.lose_leases(self.last_worker_state().disconnect(), now);
+    }
+
+    /// Takes the new states of leases, each with the origin and the number of its message.
+    pub(crate) fn take_lease_reports(&mut self) -> Vec<(JobLease, (Subscription, u64))> {
+        let leases = self.table.take_lease_reports().into_iter();
+        leases.map(|lease| (lease, self.origins[&lease.id()])).collect()
+    }
+
+    /// For how long the consumer has had credit and no message.
+    pub(crate) fn idle_time(&self, now: Moment) -> Duration {
+        self.idle_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// Takes the consumer's RDY.

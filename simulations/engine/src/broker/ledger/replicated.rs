@@ -9,7 +9,7 @@ use std::time::Duration;
 use grapevine_broker::Now;
 
 use super::rules::broken_by;
-use super::{Answered, ChannelEntry};
+use super::{Answered, ChannelEntry, EntryState};
 use crate::broker::Subscription;
 use crate::broker::process::Delivered;
 use crate::outcome::Violation;
@@ -48,6 +48,14 @@ impl Deliveries {
     /// Forgets a message in one channel, because a replay begins it anew.
     pub(crate) fn forget_one(&mut self, at: Subscription, number: u64) {
         self.0.remove(&(at.node, number, at.channel));
+    }
+
+    /// Forgets the messages that a connection has, because they have got leases. W6 follows these.
+    pub(crate) fn forget_leased(&mut self, at: Subscription) {
+        self.0.retain(|&(node, ..), entry| {
+            node != at.node
+                || !matches!(entry.state, EntryState::InFlight { conn, .. } if conn == at.conn)
+        });
     }
 
     /// Whether the process has delivered this message, and has had its chapter ever since.

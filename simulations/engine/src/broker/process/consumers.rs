@@ -8,6 +8,7 @@ use grapevine_broker::{
     ConsumerId, ConsumerSettings, DeadLetter, DiskReads, Locality, Now, Pull, PullLimits, Pulled,
     Signal, Unanswered, WorkerState,
 };
+use grapevine_leases::JobLease;
 
 use super::Process;
 use crate::broker::{Subscription, names, policies};
@@ -171,6 +172,19 @@ impl Process {
     pub(crate) fn set_worker_state(&mut self, to: Subscription, state: WorkerState) {
         let name = names::channel(to.channel);
         self.with(to.topic, |core, _| core.set_worker_state(&name, ConsumerId(to.conn), state));
+    }
+
+    /// Takes the new leases of a connection.
+    pub(crate) fn take_untold_leases(&self, to: Subscription) -> Vec<JobLease> {
+        let name = names::channel(to.channel);
+        let topic = self.topic(to.topic);
+        topic.map(|it| it.lock().take_untold_leases(&name, ConsumerId(to.conn))).unwrap_or_default()
+    }
+
+    /// Notes that a gateway has taken a lease over.
+    pub(crate) fn leave_lease_to_gateway(&mut self, to: Subscription, id: u64) {
+        let name = names::channel(to.channel);
+        self.with(to.topic, |core, _| core.leave_lease_to_gateway(&name, ConsumerId(to.conn), id));
     }
 
     /// Takes a RDY.

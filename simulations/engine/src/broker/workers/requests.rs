@@ -1,4 +1,4 @@
-//! The requests of operators that may drop a job, or bring it again.
+//! The requests of operators that may drop a job, hold it up, or bring it again.
 
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ const REPLAY_TIME: Duration = Duration::from_secs(15);
 pub(crate) enum Effect {
     /// It drops all that was published so far.
     Drop,
+    /// It holds all jobs back for a while.
+    Pause { longest: Duration },
     /// It delivers the jobs from a time on again. With `drops`, it drops the earlier ones.
     Replay { from: u64, drops: bool },
 }
@@ -45,10 +47,28 @@ impl Requests {
     /// in its channel since `entered_at`.
     pub(super) fn may_drop(&self, channel: u32, sent_at: u64, entered_at: u64) -> bool {
         self.of(channel).any(|made| match made.effect {
+            Effect::Pause { .. } => false,
             Effect::Drop => entered_at < made.at + nanos(DROP_TIME),
             Effect::Replay { from, drops } => {
                 drops && sent_at < from + SKEW_NS_MAX && entered_at < made.at + nanos(DROP_TIME)
             }
+        })
+    }
+
+    /// Whether a request may have taken a job from its worker after `since`.
+    pub(super) fn may_interrupt(&self, channel: u32, since: u64) -> bool {
+        self.of(channel).any(|made| match made.effect {
+            Effect::Drop => since < made.at + nanos(DROP_TIME),
+            Effect::Replay { .. } => since < made.at + nanos(REPLAY_TIME),
+            Effect::Pause { .. } => false,
+        })
+    }
+
+    /// Whether a channel may have been paused after `since`.
+    pub(super) fn may_pause(&self, channel: u32, since: u64) -> bool {
+        self.of(channel).any(|made| match made.effect {
+            Effect::Pause { longest } => since < made.at + nanos(longest),
+            Effect::Drop | Effect::Replay { .. } => false,
         })
     }
 
@@ -58,7 +78,7 @@ impl Requests {
             Effect::Replay { from, .. } => {
                 from < stored_at.saturating_add(SKEW_NS_MAX) && since < made.at + nanos(REPLAY_TIME)
             }
-            Effect::Drop => false,
+            Effect::Drop | Effect::Pause { .. } => false,
         })
     }
 }

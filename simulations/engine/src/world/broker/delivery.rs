@@ -9,6 +9,7 @@ use crate::broker::clients::{Conn, Consumer, Link, Reply};
 use crate::broker::ledger::Answered;
 use crate::broker::observer::Received;
 use crate::broker::process::{Answer, Delivered, WaitingRequest};
+use crate::broker::workers::Worker;
 use crate::broker::{ANSWER, Brokers, LocalTopic, POLL, PULL, Subscription, names};
 use crate::world::{STANDSTILL, World};
 
@@ -185,6 +186,8 @@ impl World<'_> {
             self.broker_later(pause, index, BrokerEvent::Pull { conn: conn as u32 });
             return Ok(());
         }
+        let subscription = Subscription { node: index, topic, channel, conn };
+        self.offer_leases(b, subscription, leg);
         let now = self.broker_now(index);
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
         let pulled = process.pull(topic, channel, conn, now);
@@ -196,7 +199,6 @@ impl World<'_> {
         if pulled.has_more || (pulled.is_ready && !got.is_empty()) || !is_parked {
             self.pull_soon(b, index, conn);
         }
-        let subscription = Subscription { node: index, topic, channel, conn };
         for &message in &got {
             b.counters.delivered += 1;
             self.record_broker(index, "deliver", message.number);
@@ -238,24 +240,23 @@ impl World<'_> {
             let crash = BrokerEvent::CrashAtNode { conn: conn as u32, number };
             self.broker_later(CRASH_AFTER, node, crash);
         }
-        for (after, answer) in self.work_on(b, node, (topic, channel), message) {
+        for (after, answer) in self.work_on(b, (node, conn), (topic, channel), message) {
             let reply = Reply { node, incarnation, conn, id, number, answer };
             self.broker_after(after, BrokerEvent::Answer { reply });
         }
     }
 
-    /// Lets a consumer that is connected to node `index` receive a message. Returns its answers, if
-    /// any, each with the time until it.
+    /// Lets a consumer receive a message. Returns its answers, if any, each with the time until it.
     pub(super) fn work_on(
         &self,
         b: &mut Brokers,
-        index: usize,
+        worker: Worker,
         (topic, channel): (u32, u32),
         message: Delivered,
     ) -> Vec<(Duration, Answer)> {
         let answers = match b.workers {
-            Some(_) => self.work_on_any_job(b, index, channel, message),
-            None => self.work_on_short_job(b, index, channel, message),
+            Some(_) => self.work_on_any_job(b, worker, channel, message),
+            None => self.work_on_short_job(b, worker.0, channel, message),
         };
         let is_late =
             |after| b.workers.is_none() && after == b.plan.msg_timeout.mul_f64(LATE_AFTER);
@@ -322,21 +323,49 @@ impl World<'_> {
             self.broker_after(STANDSTILL, BrokerEvent::Answer { reply });
             return Ok(());
         }
-        let Some(&Conn { topic, channel, .. }) = b.clients.conns.get(&(index, conn)) else {
+        let Some(&Conn { topic, channel, leg, .. }) = b.clients.conns.get(&(index, conn)) else {
             return Ok(());
         };
         let subscription = Subscription { node: index, topic, channel, conn };
+        if leg.is_none() {
+            b.note_sent_answer((index, conn), id, answer, self.now);
+        }
         if matches!(answer, Answer::Finish) && b.is_hopeless(number) {
             self.reject(b, subscription, id, number)?;
         }
         let now = self.broker_now(index);
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
         let is_taken = process.answer(topic, channel, conn, id, answer, now).is_ok();
+        if is_taken {
+            self.note_taken_answer(b, subscription, (id, number), answer);
+        } else {
+            b.counters.late_answers += 1;
+            self.record_broker(index, "late", number);
+        }
+        if b.plan.homes.is_some() {
+            self.note_taken_back(b, topic);
+        }
+        let answered = Answered { number, answer, is_taken, now, msg_timeout: b.plan.msg_timeout };
+        b.ledger.answered(subscription, answered)?;
+        // A replay takes messages in flight from their consumers.
+        if is_taken || !b.replays.may_restart(subscription, number) {
+            b.replica_ledger.deliveries.answered(subscription, answered)?;
+        }
+        self.settle_broker(b, index);
+        self.pull_soon(b, index, conn);
+        Ok(())
+    }
+
+    /// Tells the ledgers of an answer for which its consumer has got no error.
+    pub(super) fn note_taken_answer(
+        &mut self,
+        b: &mut Brokers,
+        subscription: Subscription,
+        (id, number): (u64, u64),
+        answer: Answer,
+    ) {
+        let Subscription { node: index, channel, .. } = subscription;
         let op = match answer {
-            _ if !is_taken => {
-                b.counters.late_answers += 1;
-                "late"
-            }
             Answer::Finish => {
                 b.counters.finished += 1;
                 b.replica_ledger.finished(index, number, channel);
@@ -355,26 +384,14 @@ impl World<'_> {
             Answer::Touch => "touch",
         };
         self.record_broker(index, op, number);
-        if is_taken {
-            b.replica_ledger.frees_key(index, channel, number, answer);
-            self.note_job_answer(b, subscription, reply);
-        }
-        if is_taken && !matches!(answer, Answer::Touch) {
+        b.replica_ledger.frees_key(index, channel, number, answer);
+        self.note_job_answer(b, subscription, (id, number), answer);
+        if !matches!(answer, Answer::Touch) {
             b.gateways.note_answered(number, channel);
         }
         if b.plan.homes.is_some() {
-            self.note_taken_back(b, topic);
-            self.note_answer(b, subscription, number, answer, is_taken);
+            self.note_answer(b, subscription, number, answer);
         }
-        let answered = Answered { number, answer, is_taken, now, msg_timeout: b.plan.msg_timeout };
-        b.ledger.answered(subscription, answered)?;
-        // A replay takes messages in flight from their consumers.
-        if is_taken || !b.replays.may_restart(subscription, number) {
-            b.replica_ledger.deliveries.answered(subscription, answered)?;
-        }
-        self.settle_broker(b, index);
-        self.pull_soon(b, index, conn);
-        Ok(())
     }
 }
 

@@ -6,11 +6,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_broker::DeadLetter;
+use grapevine_replication::Leaving;
 
 use super::Result;
 use crate::broker::observer::Place;
 use crate::broker::policies::number;
 use crate::broker::process::{Answer, Delivered};
+use crate::broker::workers::{READY_WAIT_MAX, RunningJob, Worker};
 use crate::broker::{ANSWER, Brokers, JOB, names};
 use crate::plan::Everything;
 use crate::world::{World, nanos};
@@ -32,6 +34,20 @@ impl Brokers {
         if is_deferred { self.plan.defer_max.mul_f64(draw.unit(3)) } else { Duration::ZERO }
     }
 
+    /// Tells the workers' ledger of an answer, at the moment when its worker sends it.
+    pub(super) fn note_sent_answer(&mut self, worker: Worker, id: u64, answer: Answer, now: u64) {
+        if let Some(workers) = &mut self.workers {
+            workers.sent_answer(worker, id, answer, now);
+        }
+    }
+
+    /// Tells it that connections of workers have ended.
+    pub(super) fn note_lost_workers(&mut self, is_lost: impl Fn(Worker) -> bool) {
+        if let Some(workers) = &mut self.workers {
+            workers.lose(is_lost);
+        }
+    }
+
     /// Tells the workers' ledger of a dead letter that a node has stored.
     pub(super) fn note_letter(&mut self, node: usize, letter: &DeadLetter) -> Result {
         let job = number(&letter.message.body).zip(names::channel_number(&letter.channel));
@@ -43,16 +59,19 @@ impl Brokers {
 }
 
 impl World<'_> {
-    /// Lets a worker at `node` begin a job. Returns its answers, each with the time until it.
+    /// Lets a worker begin a job. Returns its answers, each with the time until it.
     pub(super) fn work_on_any_job(
         &self,
         b: &mut Brokers,
-        node: usize,
+        worker: Worker,
         channel: u32,
         message: Delivered,
     ) -> Vec<(Duration, Answer)> {
         let Some(workers) = &mut b.workers else { return Vec::new() };
-        if let Err(violation) = workers.delivered(node, channel, message, self.now) {
+        let key = b.named.as_ref().map_or(0, |named| named.key_of(message.number));
+        let job = RunningJob::new(worker, (channel, key), message, self.now, b.plan.msg_timeout);
+        let begun = workers.begin(job);
+        if let Err(violation) = begun.and(workers.delivered(worker.0, channel, message, self.now)) {
             b.broken_rule.get_or_insert(violation);
         }
 
@@ -77,6 +96,28 @@ impl World<'_> {
             answers.push((work, Answer::Finish));
         }
         answers
+    }
+
+    /// Checks W8 for the workers that have had no job for a while.
+    pub(super) fn check_idle_workers(&self, b: &Brokers) -> Result {
+        // A message may be only on the disk of a node that is away.
+        let has_been_up = |index: usize| {
+            let host = &b.hosts[index];
+            self.nodes[index].is_up()
+                && host.leaving != Leaving::Stops
+                && host.up_since + nanos(2 * READY_WAIT_MAX) < self.now
+        };
+        let Some(workers) = b.workers.as_ref().filter(|_| (0..self.nodes.len()).all(has_been_up))
+        else {
+            return Ok(());
+        };
+        for (consumer, session) in b.gateways.sessions() {
+            if session.idle_time(self.broker_now(session.gateway()).mono) > READY_WAIT_MAX {
+                let channel = b.clients.consumers[consumer as usize].channel;
+                workers.has_no_ready_job(session.gateway(), channel, self.now)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks W4 at the end of a run, if all nodes are back.

@@ -41,7 +41,7 @@ impl World<'_> {
                 Some(_) => {}
             }
         }
-        Ok(())
+        self.check_idle_workers(b)
     }
 
     /// Lets a consumer subscribe at the first gateway that takes it.
@@ -181,6 +181,7 @@ impl World<'_> {
             }
             Step::Touch(leg, id) => (leg, Command::Answer(number_in(id), Answer::Touch)),
             Step::GiveBack(leg, id) => (leg, Command::Answer(number_in(id), Answer::Unseen)),
+            Step::TakeLease(leg, id) => (leg, Command::LeaseTaken(number_in(id))),
             Step::Ready(update) => (update.node, Command::Ready(update.ready as u64)),
         };
         self.send_command(b, leg as u32, command);
@@ -199,7 +200,8 @@ impl World<'_> {
             let crash = BrokerEvent::CrashAtGateway { consumer, session, number: message.number };
             self.broker_later(CRASH_AFTER, gateway, crash);
         }
-        for (after, answer) in self.work_on(b, gateway, (topic, channel), message) {
+        for (after, answer) in self.work_on(b, (gateway, session.into()), (topic, channel), message)
+        {
             let done = BrokerEvent::JobDone { consumer, session, id: message.id, answer };
             self.broker_later(after, gateway, done);
         }
@@ -217,10 +219,16 @@ impl World<'_> {
         let Some(session) = b.gateways.session(consumer).filter(|it| it.number() == number) else {
             return;
         };
-        match session.answer(id, answer, self.broker_now(session.gateway()).mono) {
-            Some(leg) => self.send_command(b, leg, Command::Answer(id, answer)),
-            None => b.counters.late_answers += 1,
+        let gateway = session.gateway();
+        let now = self.broker_now(gateway).mono;
+        if session.answer_lease(id, answer, now) {
+            self.report_leases(b, consumer);
+        } else if let Some(leg) = session.answer(id, answer, now) {
+            self.send_command(b, leg, Command::Answer(id, answer));
+        } else {
+            b.counters.late_answers += 1;
         }
+        b.note_sent_answer((gateway, number.into()), id, answer, self.now);
         self.settle_session(b, consumer, Vec::new());
     }
 
@@ -235,6 +243,12 @@ impl World<'_> {
     /// Ends a session. Its gateway gives back the messages that the consumer has not got.
     pub(super) fn end_session(&mut self, b: &mut Brokers, consumer: u32) {
         self.report_worker(b, consumer, Session::last_worker_state);
+        if let Some(session) = b.gateways.session(consumer) {
+            session.lose_leases(self.broker_now(session.gateway()).mono);
+            let worker = (session.gateway(), session.number().into());
+            b.note_lost_workers(|it| it == worker);
+        }
+        self.report_leases(b, consumer);
         self.begin_closing(b, consumer);
         let Some(mut session) = b.gateways.remove_session(consumer) else { return };
         let mut steps = Vec::new();
@@ -264,6 +278,7 @@ impl World<'_> {
     /// Ends the sessions and the legs of a gateway whose process has ended.
     pub(super) fn end_gateway(&mut self, b: &mut Brokers, gateway: usize) {
         b.hosts[gateway].is_gateway_stopping = false;
+        b.note_lost_workers(|(node, _)| node == gateway);
         for consumer in b.gateways.consumers_at(gateway) {
             b.gateways.remove_session(consumer);
         }

@@ -200,7 +200,7 @@ impl World<'_> {
                 true => grapevine_executor::HOME_MOVE_MAX.min(b.plan.takeover_after) / 2,
                 false => b.plan.takeover_after / 2,
             };
-            // A home that drains waits for its consumers.
+            // A home that drains leaves its consumers their jobs.
             let host = &b.hosts[node];
             let drains = b.is_planned && host.leaving == Leaving::Drains && host.stop.is_none();
             let idle_since = b
@@ -248,14 +248,11 @@ impl World<'_> {
         from: Subscription,
         number: u64,
         answer: Answer,
-        is_taken: bool,
     ) {
-        let is_touched = is_taken && matches!(answer, Answer::Touch);
+        let is_touched = matches!(answer, Answer::Touch);
         let until = is_touched.then(|| self.now + surely_within(b.plan.msg_timeout));
-        if is_taken {
-            b.home_ledger.flights.answered(from, number, until);
-        }
-        if is_taken && matches!(answer, Answer::Finish) {
+        b.home_ledger.flights.answered(from, number, until);
+        if matches!(answer, Answer::Finish) {
             b.home_ledger.finished(number, from.channel);
         }
     }

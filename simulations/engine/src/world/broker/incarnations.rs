@@ -234,7 +234,10 @@ impl World<'_> {
             b.home_ledger.flights.end_where(|to| (to.node, to.conn) == (index, conn));
             match state.leg {
                 Some(leg) => self.send_to_gateway(b, leg, Frame::End),
-                None => self.connect_after(Duration::from_millis(500), state.consumer, index),
+                None => {
+                    b.note_lost_workers(|it| it == (index, conn));
+                    self.connect_after(Duration::from_millis(500), state.consumer, index);
+                }
             }
         }
     }

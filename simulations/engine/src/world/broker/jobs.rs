@@ -4,7 +4,7 @@ use grapevine_broker::{ChannelStats, DeadReason};
 use grapevine_replication::Leaving;
 
 use super::{Result, unreadable};
-use crate::broker::clients::{Consumer, Reply};
+use crate::broker::clients::Consumer;
 use crate::broker::jobs::{
     Continuity, DIES_ALONE, RATE_SLACK, REJECTED, USES_LIMITS, WITHIN_LIMITS,
 };
@@ -62,8 +62,13 @@ impl World<'_> {
     }
 
     /// Notes an answer that a node has taken.
-    pub(super) fn note_job_answer(&self, b: &mut Brokers, from: Subscription, reply: Reply) {
-        let Reply { id, number, answer, .. } = reply;
+    pub(super) fn note_job_answer(
+        &self,
+        b: &mut Brokers,
+        from: Subscription,
+        (id, number): (u64, u64),
+        answer: Answer,
+    ) {
         if let Some(workers) = &mut b.workers {
             workers.answered((number, from.channel), id, answer, self.now);
         }

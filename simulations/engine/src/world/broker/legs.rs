@@ -156,6 +156,10 @@ impl World<'_> {
                 }
                 self.pull_soon(b, node, conn);
             }
+            Command::LeaseTaken(id) => {
+                process.leave_lease_to_gateway(to, id);
+                self.pull_soon(b, node, conn);
+            }
             Command::Close => {
                 process.set_ready(to, 0);
                 self.send_to_gateway(b, number, Frame::Closed);
@@ -189,6 +193,7 @@ impl World<'_> {
                 Frame::Message(_)
                 | Frame::Notification(_)
                 | Frame::Isolation(_)
+                | Frame::Lease(_)
                 | Frame::Closed => {}
             }
             // A later session of the consumer does not know this leg, and ignores its frames.
@@ -197,6 +202,7 @@ impl World<'_> {
             }
         }
         if !frames.is_empty() {
+            self.report_leases(b, consumer);
             self.settle_if_running(b, consumer, steps);
         }
     }

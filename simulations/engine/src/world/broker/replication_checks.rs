@@ -199,7 +199,11 @@ impl World<'_> {
                 .range(..end)
                 .filter(|(seq, it)| it.due > now.wall && !done.contains(**seq));
             let delayed = delayed.count() as u64;
-            if stats.deferred_count < delayed {
+            // A running job comes with its deadline as a delay.
+            let leases = process.replicator().map(|it| it.leases().of_topic(&chapter.topic));
+            let leases = leases.into_iter().flatten().find(|(name, _)| *name == stats.name);
+            let leased = leases.map_or(0, |(_, leases)| leases.len() as u64);
+            if stats.deferred_count + leased < delayed {
                 let name = stats.name;
                 let deferred = stats.deferred_count;
                 let what =

@@ -9,6 +9,7 @@ use grapevine_replication::{Input, Leaving, Report, Role};
 use super::{BrokerEvent, Result};
 use crate::broker::Brokers;
 use crate::oracle::violation;
+use crate::plan::Everything;
 use crate::world::{World, nanos};
 
 /// Time between two looks at the consumers of a gateway that stops.
@@ -29,7 +30,8 @@ impl World<'_> {
             }
             let stop =
                 Stop::begin(world.broker_now(index).mono, b.plan.drain_on_stop, host.is_drained);
-            host.stop = Some(stop);
+            let stop_wait = b.plan.everything.as_ref().map(Everything::stop_wait);
+            host.stop = Some(stop.with_stop_wait(stop_wait.unwrap_or_default()));
             world.broker_later(Duration::ZERO, index, BrokerEvent::StopStep);
             if stop.drains() { world.set_draining(b, index, true) } else { Ok(()) }
         })?;
@@ -65,15 +67,15 @@ impl World<'_> {
         let mut is_over = false;
         self.with_brokers(|world, b| {
             let Some(mut stop) = b.hosts[index].stop else { return Ok(()) };
-            if world.awaits_consumers(b, index) {
+            if world.awaits_consumers(b, index) || world.await_workers(b, index, &stop) {
                 world.broker_later(ANSWERS_CHECK_PERIOD, index, BrokerEvent::StopStep);
                 return Ok(());
             }
-            if let Some(workers) = &mut b.workers {
-                workers.note_stop();
-            }
             let step = world.on_machine(b, index, |machine| stop.step(Executor::new(machine)));
             b.hosts[index].stop = Some(stop);
+            if stop.has_ended_leases() {
+                world.disconnect(b, index, |conn| conn.leg.is_none());
+            }
             let mut next_at = world.now;
             match step {
                 Some(StopStep::WaitUntil(at)) => {
@@ -88,6 +90,7 @@ impl World<'_> {
                     world.check_homes_left(b, index)?;
                     b.hosts[index].leaving = Leaving::Stops;
                 }
+                Some(StopStep::AwaitWorkers) => {}
                 Some(StopStep::Exit) | None => is_over = true,
             }
             world.tell_replicator(b, index, Input::Wake);
@@ -109,9 +112,24 @@ impl World<'_> {
     /// Whether a stop waits before its handover, because consumers of its gateway are at work.
     pub(super) fn awaits_consumers(&self, b: &Brokers, index: usize) -> bool {
         let host = &b.hosts[index];
-        host.leaving == Leaving::Stops
-            && host.stop.is_some_and(|stop| self.broker_now(index).mono < stop.end_of_answers())
+        let Some(stop) = host.stop.filter(|it| it.is_closing_ports()) else { return false };
+        let replicator = host.process.as_ref().and_then(|it| it.replicator());
+        replicator.is_some_and(|it| self.broker_now(index).mono < stop.end_of_ports(&it))
             && !b.gateways.consumers_at(index).is_empty()
+    }
+
+    /// The same after the handover. When the time is up, this closes their connections.
+    fn await_workers(&mut self, b: &mut Brokers, index: usize, stop: &Stop) -> bool {
+        let consumers = b.gateways.consumers_at(index);
+        if !stop.awaits_workers() || consumers.is_empty() {
+            return false;
+        }
+        if self.broker_now(index).mono >= stop.end_of_workers() {
+            for consumer in consumers {
+                self.end_session(b, consumer);
+            }
+        }
+        true
     }
 
     fn check_homes_left(&self, b: &mut Brokers, index: usize) -> Result {

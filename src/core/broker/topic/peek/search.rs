@@ -199,8 +199,8 @@ impl Search {
     /// Notes the pending messages that are not deferred. Consumers and the window of `in_order`
     /// keep them few, as a rule.
     fn note_undeferred(&mut self, all: &PendingMessages, noting: &mut Noting, now: Now) {
-        let is_undeferred = |(slot, _): &(Slot, _)| state_of(*slot) != MessageState::Deferred;
-        for (slot, pending) in all.iter().take_while(is_undeferred) {
+        let is_undeferred = |(slot, _): &(Slot, _)| !matches!(slot, Slot::Deferred(..));
+        for (slot, pending) in all.iter().take_while(is_undeferred).chain(all.iter_held()) {
             self.note(all, slot, pending, noting, now);
         }
     }
@@ -215,7 +215,9 @@ impl Search {
             if self.has_enough(&noting, MessageState::Deferred) {
                 break;
             }
-            self.note(all, slot, pending, &mut noting, now);
+            if !pending.is_held {
+                self.note(all, slot, pending, &mut noting, now);
+            }
             noting.last = Some(slot);
             count += 1;
         }
@@ -239,7 +241,7 @@ impl Search {
         noting: &mut Noting,
         now: Now,
     ) {
-        let state = state_of(slot);
+        let state = state_of(slot, pending);
         let is_meant = noting.only.is_empty() || noting.only.contains(&pending.id);
         if is_meant && self.matches.may_want(state, pending.id) && !self.has_enough(noting, state) {
             noting.counts[state as usize] += 1;

@@ -4,22 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
-
-use crate::events::Leaving;
 
 /// Longest time that a stop waits for homes whose moves make no progress. They stay then.
 pub const HOME_MOVE_MAX: Duration = Duration::from_secs(3);
 
-/// How long a home that stops waits for the jobs of its consumers. That is half of the time that a
-/// stop may take, so that the rest is left for the move.
-const STOP_JOBS_MAX: Duration = Duration::from_secs(10);
-
 /// Most homes that take the last steps of a planned move at once.
 const MOVING_MAX: usize = 48;
 
-/// After this time such a home lets the next one begin. It may wait for a long job.
+/// After this time such a home lets the next one begin.
 const TURN_MAX: Duration = Duration::from_secs(2);
 
 /// The planned move of a home.
@@ -64,26 +57,10 @@ impl Moves {
         self.moving.remove(topic);
     }
 
-    /// How long the consumers of a node that ceases to be the home may keep their messages.
+    /// How long the consumers of a node that ceases to be the home may keep the messages that
+    /// get no leases.
     pub(super) fn consumer_wait(&self, home_timeout: Duration) -> Duration {
         let wait = home_timeout / 2;
         if self.is_stopping() { wait.min(HOME_MOVE_MAX / 2) } else { wait }
-    }
-
-    /// When a home that has delivered nothing since `suspended_at` takes messages back from its
-    /// consumers. A drain lets them finish, however long their jobs are, and a stop as long as it
-    /// may.
-    pub(super) fn recall_at(
-        &self,
-        suspended_at: Moment,
-        home_timeout: Duration,
-        leaving: Leaving,
-    ) -> Option<Moment> {
-        let earliest = suspended_at + self.consumer_wait(home_timeout);
-        match self.stopping_since {
-            Some(since) => Some(earliest.max(since + STOP_JOBS_MAX)),
-            None if leaving == Leaving::Drains && !mutant!(DrainRecallsLongJobs) => None,
-            None => Some(earliest),
-        }
     }
 }

@@ -1,8 +1,8 @@
 //! Moves a home that drains or stops, or cannot serve.
 //!
 //! The home first copies its messages to the next one, while it goes on storing. Then it stops
-//! delivering, and waits for its consumers. Only then does it make a claim for the other node. So
-//! publishers wait only for the small rest, and for some round trips.
+//! delivering, and gives its consumers leases. Only then does it make a claim for the other node.
+//! So publishers wait only for the small rest, and for some round trips.
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::sometimes;
@@ -189,7 +189,7 @@ impl Replicator {
         Some(Review {
             action: PendingAction::Copy {
                 exports,
-                by: self.homes.moves().recall_at(at, timeout, self.leaving),
+                by: Some(at + self.homes.moves().consumer_wait(timeout)),
             },
             is_overdue: now.since(at) >= timeout,
             ..Review::waiting(HomeRole::StoresOnly)

@@ -354,14 +354,6 @@ impl Homes {
             && self.purpose(topic) == Some(HomePurpose::Deduplication)
     }
 
-    /// Whether a home that is about to move waits only for the answers of its consumers.
-    pub fn awaits_consumers(&self) -> bool {
-        self.by_topic.values().any(|home| {
-            let is_moving = home.leader().and_then(Leader::next_home).is_some();
-            is_moving && home.progress_as(HomeRole::StoresOnly).is_some_and(|it| it.has_in_flight)
-        })
-    }
-
     /// Counts the messages that a node sends after the home has delivered without it. Returns how
     /// many of `count` are late.
     pub(crate) fn count_late(&mut self, topic: &TopicName, from: NodeId, count: u64) -> u64 {

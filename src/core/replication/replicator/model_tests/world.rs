@@ -241,6 +241,7 @@ impl World {
             | Output::Resume(_)
             | Output::HangUp(_)
             | Output::SettingChanged(_)
+            | Output::LeasesChanged { .. }
             | Output::Salvage(_) => Ok(()),
         }
     }

@@ -68,6 +68,7 @@ impl World<'_> {
             }
             Operation::Pause => {
                 self.ask(b, at, scope, Request::Pause, "pause")?;
+                self.note_effect(b, scope, Effect::Pause { longest: PAUSE_MAX });
                 let resume = BrokerEvent::Resume { topic: at.topic, channel: scope };
                 self.broker_after(PAUSE_MAX.mul_f64(draw.unit(6)), resume);
             }

@@ -1,0 +1,62 @@
+//! Carries [leases](grapevine_leases) from a node to a gateway, and their answers to all nodes.
+
+use grapevine_executor::Executor;
+use grapevine_leases::{Keeper, Outcome};
+
+use crate::broker::gateways::Frame;
+use crate::broker::process::Answer;
+use crate::broker::{Brokers, Subscription, names};
+use crate::world::World;
+
+impl World<'_> {
+    /// Offers the new leases of a connection to its gateway, if it is a leg.
+    pub(super) fn offer_leases(&mut self, b: &mut Brokers, to: Subscription, leg: Option<u32>) {
+        let Some(process) = &b.hosts[to.node].process else { return };
+        let leases = process.take_untold_leases(to);
+        if !leases.is_empty() {
+            b.replica_ledger.deliveries.forget_leased(to);
+        }
+        let Some(number) = leg else { return };
+        for lease in leases {
+            let Some(leg) = b.gateways.leg(number) else { return };
+            let message = leg.number_of(lease.id());
+            let consumer = leg.consumer();
+            b.jobs.forget(message, to.channel);
+            if let Some(session) = b.gateways.session(consumer) {
+                session.note_origin(lease.id(), to, message);
+            }
+            self.record_broker(to.node, "lease", message);
+            let frame = Frame::Lease(lease.encode(self.broker_now(to.node).mono));
+            self.send_to_gateway(b, number, frame);
+        }
+    }
+
+    /// Lets a gateway tell all nodes what has become of the leases of a consumer.
+    pub(super) fn report_leases(&mut self, b: &mut Brokers, consumer: u32) {
+        let Some(session) = b.gateways.session(consumer) else { return };
+        let gateway = session.gateway();
+        for (lease, (from, number)) in session.take_lease_reports() {
+            let answer = match lease.outcome() {
+                None => Answer::Touch,
+                Some(Outcome::Finished) => Answer::Finish,
+                Some(Outcome::Requeued(delay)) => Answer::Requeue(delay),
+                Some(Outcome::Unseen | Outcome::Lost(_)) => Answer::Unseen,
+            };
+            // The first report only names the gateway.
+            if lease.keeper() != Keeper::Here {
+                self.note_taken_answer(b, from, (lease.id(), number), answer);
+            }
+            self.on_machine(b, gateway, |machine| {
+                let topic = names::topic(from.topic);
+                Executor::new(machine).report_leases(
+                    &topic,
+                    &names::channel(from.channel),
+                    &[lease],
+                );
+            });
+            if let Err(violation) = self.run_replicator(b, gateway) {
+                b.broken_rule.get_or_insert(violation);
+            }
+        }
+    }
+}

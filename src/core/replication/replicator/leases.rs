@@ -1,0 +1,139 @@
+//! Keeps the table of [leases](grapevine_leases) the same on all nodes.
+//!
+//! A node sends each state that arises there to all others, and its whole table on a new stream. A
+//! lease goes out before the handover of its message, on the same stream.
+
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
+use grapevine_leases::{
+    Answer, Disconnect, JobLease, Keeper, LeaseTable, Merged, Outcome, WireLease,
+};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+
+use super::Replicator;
+use super::home::about;
+use crate::events::Output;
+use crate::frame::{FrameError, LEASES_REVISION, Payload};
+
+/// Most leases in one frame. A longer one ends its stream.
+const FRAME_LEASES_MAX: usize = 500;
+
+impl Replicator {
+    /// Whether other nodes are within reach, and all of them know leases. Release 0.4.0 does not.
+    pub fn can_lease(&self) -> bool {
+        mutant!(MovesWaitForJobs, return false);
+        let revisions = self.streams.values().map(|stream| stream.revision);
+        revisions.filter(|revision| *revision > 0).min() >= Some(LEASES_REVISION)
+    }
+
+    /// Whether each member has greeted this node, so that [`can_lease`](Self::can_lease) is sure.
+    pub fn knows_all_revisions(&self) -> bool {
+        let has_greeted = |node| self.streams.get(&node).is_some_and(|it| it.revision > 0);
+        self.liveness.has_list() && self.liveness.members().all(|member| has_greeted(member.node))
+    }
+
+    /// The leases that this node knows.
+    pub const fn leases(&self) -> &LeaseTable {
+        &self.leases
+    }
+
+    /// Takes states of leases that have arisen at this node, and sends them to all others.
+    pub fn report_leases(
+        &mut self,
+        now: Moment,
+        topic: &TopicName,
+        channel: &ChannelName,
+        leases: &[JobLease],
+    ) {
+        let me = Keeper::Node { id: self.me.0, epoch: self.epoch };
+        let named = |it: &JobLease| if it.keeper() == Keeper::Here { it.kept_by(me) } else { *it };
+        let leases = &Vec::from_iter(leases.iter().map(named));
+        for node in Vec::from_iter(self.streams.keys().copied()) {
+            self.send_leases(now, node, topic, channel, leases);
+        }
+        self.merge_leases(topic, channel, leases);
+    }
+
+    /// Forgets old leases, and ends those whose workers have lost their node. Such a job then comes
+    /// again as after any crash, and not only at its deadline.
+    pub(super) fn review_leases(&mut self, now: Moment) {
+        self.leases.forget_old(now);
+        for topic in self.leases.topics() {
+            for (channel, mut leases) in self.leases.of_topic(&topic) {
+                leases.retain(|lease| lease.is_running(now) && self.is_keeper_lost(lease.keeper()));
+                for lease in &mut leases {
+                    lease.answer(Answer::End(Outcome::Lost(Disconnect::Stop)), now);
+                }
+                self.merge_leases(&topic, &channel, &leases);
+            }
+        }
+    }
+
+    fn is_keeper_lost(&self, keeper: Keeper) -> bool {
+        let Keeper::Node { id, epoch } = keeper else { return false };
+        match self.streams.get(&NodeId(id)) {
+            Some(stream) => stream.epoch > epoch,
+            None if NodeId(id) == self.me => self.epoch > epoch,
+            None => self.liveness.is_down(NodeId(id)),
+        }
+    }
+
+    pub(super) fn send_all_leases(&mut self, now: Moment, to: NodeId) {
+        for topic in self.leases.topics() {
+            for (channel, leases) in self.leases.of_topic(&topic) {
+                self.send_leases(now, to, &topic, &channel, &leases);
+            }
+        }
+    }
+
+    fn send_leases(
+        &mut self,
+        now: Moment,
+        to: NodeId,
+        topic: &TopicName,
+        channel: &str,
+        leases: &[JobLease],
+    ) {
+        if self.streams.get(&to).is_none_or(|stream| stream.revision < LEASES_REVISION) {
+            return;
+        }
+        for some in leases.chunks(FRAME_LEASES_MAX) {
+            let leases = some.iter().map(|lease| lease.encode(now)).collect();
+            self.send(to, &about(topic), Payload::Leases { channel, leases });
+        }
+    }
+
+    pub(super) fn receive_leases(
+        &mut self,
+        now: Moment,
+        topic: &TopicName,
+        channel: &str,
+        leases: Vec<WireLease>,
+    ) -> Result<(), FrameError> {
+        let channel = ChannelName::new(channel).map_err(|_| FrameError::Name)?;
+        if leases.len() > FRAME_LEASES_MAX {
+            return Err(FrameError::TooLong);
+        }
+        let leases = leases.into_iter().map(|numbers| JobLease::decode(numbers, now));
+        let leases: Option<Vec<_>> = leases.collect();
+        self.merge_leases(topic, &channel, &leases.ok_or(FrameError::TooLong)?);
+        Ok(())
+    }
+
+    fn merge_leases(&mut self, topic: &TopicName, channel: &ChannelName, leases: &[JobLease]) {
+        let mut ids = Vec::new();
+        let mut has_new = false;
+        for lease in leases {
+            let merged = self.leases.merge(topic, channel, *lease);
+            has_new |= merged == Merged::New;
+            if merged != Merged::Known {
+                ids.push(lease.id());
+            }
+        }
+        if !ids.is_empty() {
+            let topic = topic.clone();
+            let channel = channel.clone();
+            self.outputs.push_back(Output::LeasesChanged { topic, channel, ids, has_new });
+        }
+    }
+}
