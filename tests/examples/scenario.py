@@ -29,6 +29,9 @@ assert MAX_ATTEMPTS > 5, "otherwise a library that discards jobs would pass"
 # The seconds that the workers ask for.
 MESSAGE_TIMEOUT = 20
 
+# The `state` in /stats of a client that has sent CLS.
+CLOSING = 4
+
 BEGAN = time.monotonic()
 
 
@@ -85,6 +88,15 @@ class Scenario:
                 count += topic["depth"]
                 count += sum(it["depth"] + it["in_flight_count"] + it["deferred_count"] for it in topic["channels"])
         return count
+
+    def has_sent_cls(self, example: Example) -> bool:
+        """Whether the connection that has a running job has sent CLS."""
+        clients: list[Any] = []
+        for node in self.nodes:
+            for topic in node.get(f"/stats?format=json&topic={example.topic}")["topics"] or []:
+                for channel in topic["channels"]:
+                    clients += channel["clients"] or []
+        return any(client["in_flight_count"] > 0 and client["state"] == CLOSING for client in clients)
 
     def dead_letters(self, example: Example) -> dict[str, Any]:
         """By the id of the job."""
@@ -153,6 +165,7 @@ class Scenario:
         for example in self.examples:
             example.worker.process.terminate()
         self.wait_until("the workers are stopping", lambda it: "stopping\n" in it.worker.output())
+        self.wait_until("the workers have sent CLS", lambda it: it.name == "http" or self.has_sent_cls(it))
         for example in self.examples:
             example.service.is_open.set()
         self.wait_until("all programs have ended", lambda it: it.worker.has_ended() and it.publisher.has_ended())
