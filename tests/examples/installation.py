@@ -38,7 +38,7 @@ def secured_node(name: str, program: Path, folder: Path) -> Node:
 
 
 def name_hosts(folder: Path) -> None:
-    assert os.getpid() == 1, "tests/examples/run makes the namespaces in which this is safe"
+    assert os.getpid() == 1, "this is safe only in namespaces such as those of tests/examples/run"
     names = {"localhost": "127.0.0.1", **HOSTS, UNLISTED_HOST: HOSTS["n2"]}
     (folder / "hosts").write_text("".join(f"{address} {name}\n" for name, address in names.items()))
     subprocess.run(["mount", "--bind", folder / "hosts", "/etc/hosts"], check=True)

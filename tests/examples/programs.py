@@ -77,6 +77,27 @@ class Program:
         return code is not None
 
 
+def command_of(name: str, role: str, installed: Path) -> list[str | Path]:
+    """The command for the publisher or the worker of a folder in examples/."""
+    if name == "go":
+        return [installed / "go" / role]
+    if name == "node":
+        return ["node", ROOT / f"examples/node/{role}.js"]
+    return [installed / "python/bin/python", "-B", ROOT / f"examples/{name}/{role}.py"]
+
+
+def environment(installed: Path, folder: Path, gateways: str, topic: str, service: MailService) -> dict[str, str]:
+    return {
+        "PATH": os.environ["PATH"],
+        "NODE_PATH": f"{installed}/node/node_modules",
+        "GATEWAYS": gateways,
+        "CA_FILE": f"{folder}/ca.pem",
+        "SECRET_FILE": f"{folder}/application.secret",
+        "TOPIC": topic,
+        "MAIL_URL": f"http://127.0.0.1:{service.server_port}/",
+    }
+
+
 class Example:
     def __init__(self, name: str, installed: Path, rust_examples: Path, folder: Path) -> None:
         self.name = name
@@ -90,28 +111,15 @@ class Example:
         self.worker = self.start("worker", HOSTS)
 
     def command(self, role: str) -> list[str | Path]:
-        match self.name, role:
-            case "go", _:
-                return [self.installed / "go" / role]
-            case "node", _:
-                return ["node", ROOT / f"examples/node/{role}.js"]
-            case "rust", "worker":
-                return [self.rust_examples / role, 'curl -fsS -o /dev/null --data-binary @- "$MAIL_URL"']
-            case "rust", _:
-                return [self.rust_examples / role]
-        return [self.installed / "python/bin/python", "-B", ROOT / f"examples/{self.name}/{role}.py"]
+        if self.name != "rust":
+            return command_of(self.name, role, self.installed)
+        if role == "worker":
+            return [self.rust_examples / role, 'curl -fsS -o /dev/null --data-binary @- "$MAIL_URL"']
+        return [self.rust_examples / role]
 
     def start(self, role: str, hosts: Iterable[str]) -> Program:
         gateways = ",".join(hosts)
-        env = {
-            "PATH": os.environ["PATH"],
-            "NODE_PATH": f"{self.installed}/node/node_modules",
-            "GATEWAYS": gateways,
-            "CA_FILE": f"{self.folder}/ca.pem",
-            "SECRET_FILE": f"{self.folder}/application.secret",
-            "TOPIC": self.topic,
-            "MAIL_URL": f"http://127.0.0.1:{self.service.server_port}/",
-        }
+        env = environment(self.installed, self.folder, gateways, self.topic, self.service)
         return Program(self.command(role), env, self.folder / f"{self.name}-{role}-{gateways}.log")
 
     def publish(self, jobs: Iterable[str], publisher: Program | None = None) -> None:
