@@ -9,12 +9,13 @@ name: grapevine
 
 x-node: &node
   build: { context: .., dockerfile: deploy/Dockerfile }
-  # A stop may need 24 s to move the node's homes.
-  stop_grace_period: 30s
+  # A stop may need -stop-wait for running jobs, and then syncs its files.
+  stop_grace_period: 90s
   command:
     - /nsqd
     - -data-path=/data
     - -replicas=2
+    - -stop-wait=1m
     - -gossip-seed-address=node1:4162
     - -gossip-seed-address=node2:4162
     - -gateway-tcp-address=:4155

@@ -76,8 +76,9 @@ spec:
     metadata:
       labels: { app.kubernetes.io/name: grapevine }
     spec:
-      # preStop and the longest stop take 32 s more than -drain-on-stop. The rest is for the last sync.
-      terminationGracePeriodSeconds: 120
+      # preStop and the longest stop take 32 s more than -drain-on-stop and -stop-wait.
+      # The rest is for the last sync.
+      terminationGracePeriodSeconds: 180
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -100,6 +101,7 @@ spec:
             - -gateway-tcp-address=:4155
             - -gateway-http-address=:4156
             - -drain-on-stop=1m
+            - -stop-wait=1m
             - -log-format=json
           env:
             - name: POD_NAME

@@ -64,6 +64,8 @@ nsqd:
   extraVolumeMounts: []
   # How long a stopping pod waits for consumers to drain it.
   drainSeconds: 60
+  # How long it then lets its workers finish their jobs.
+  stopWaitSeconds: 60
   podManagementPolicy: Parallel
   # For publishers. With the type `headless` there is only RELEASE-nsqd-headless.
   service:

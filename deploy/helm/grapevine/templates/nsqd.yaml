@@ -39,8 +39,11 @@ spec:
       {{- end }}
     spec:
       {{- include "grapevine.pod" (list . $nsqd) | nindent 6 }}
-      # preStop and the longest stop take 32 s more than -drain-on-stop. The rest is for the last sync.
-      terminationGracePeriodSeconds: {{ add $nsqd.drainSeconds 60 }}
+      {{- /* An upgrade with --reuse-values lacks this value. */}}
+      {{- $stopWait := dig "stopWaitSeconds" 60 $nsqd }}
+      # preStop and the longest stop take 32 s more than -drain-on-stop and -stop-wait.
+      # The rest is for the last sync.
+      terminationGracePeriodSeconds: {{ add $nsqd.drainSeconds $stopWait 60 }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -73,6 +76,9 @@ spec:
             - -topology-region=$(REGION)
             - -topology-zone=$(ZONE)
             - -drain-on-stop={{ $nsqd.drainSeconds }}s
+            {{- if $stopWait }}
+            - -stop-wait={{ $stopWait }}s
+            {{- end }}
             - -log-format=json
             {{- if $security.tlsSecret }}
             - -tls-cert=/secrets/tls/tls.crt
