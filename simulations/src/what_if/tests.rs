@@ -287,7 +287,9 @@ fn stock_consumers_miss_a_restarted_node_until_their_next_lookup_and_a_gateway_d
 #[test]
 #[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn advice_on_duplicates_names_a_setting_that_a_run_has_found_to_help() {
-    let cluster = cluster(1, Durability::Kernel);
+    let mut cluster = cluster(1, Durability::Kernel);
+    assert_eq!(figures(&cluster, "rolling-restart").delivered_twice, 0, "gateways keep jobs");
+    cluster.settings.has_gateway = false;
     let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
     assert!(advice.iter().any(|it| it.contains("delivers none twice")), "{advice:?}");
 }

@@ -43,7 +43,11 @@ fn drain(node: &Nsqd) {
 fn assert_replays(node: &Nsqd, bodies: &[String]) {
     node.post_ok("/channel/seek?topic=t&channel=c&to=oldest", b"");
     assert_eq!(node.channel_stats("t", "c")["depth"], bodies.len());
-    consume(node, bodies);
+    // A message that has had an attempt keeps it, and comes before the replayed ones.
+    let mut consumer = node.consumer("t", "c", 1);
+    let mut replayed = Vec::from_iter(bodies.iter().map(|_| consumer.take()));
+    replayed.sort();
+    assert!(replayed == bodies);
 }
 
 /// Leaves 15 % of a small disk free, which is too little for retained messages.
