@@ -21,10 +21,10 @@ BACKLOG = 15
 TIME = r"\d\d:\d\d(:\d\d)? \S+"
 
 # For each trouble: its sentence, the tag of the node, and the heading of the page about who sees whom.
-# A drain hands all over within seconds, except the topic of which a consumer holds a message. Its tests come first,
+# A drain hands all over within seconds, but still waits for the answer of one consumer. Its tests come first,
 # while gossip notices the death.
 TROUBLES = {
-    "drained": ("{last}: The node is draining, .* 13 messages left", "draining, 13 messages left",
+    "drained": ("{last}: The node is draining, .* 1 message left", "draining, 1 message left",
                 "All 3 members see each other"),
     "killed": ("{last} has been down since .* 15 messages are stored only there", "down", "1 of 3 members is down"),
     "cut": ("A network partition has split .*{last}", "partitioned", "1 of 3 members is partitioned"),
@@ -162,10 +162,10 @@ def test_all_members_are_listed(site, browser):
     names = sorted(node.http for node in site.cluster.nodes)
     assert browser.rows() == names
     row = browser.row(last)
-    left = "13" if site.trouble == "drained" else "15"
-    assert [row["Node"], row["Unfinished"], row["Only here"]] == [f"{last} {tag}", left, left]
+    left, only_here = ("1", "0") if site.trouble == "drained" else ("15", "15")
+    assert [row["Node"], row["Unfinished"], row["Only here"]] == [f"{last} {tag}", left, only_here]
     browser.press(last)
-    browser.shows(f"Losing its disk would lose {left} message")
+    browser.shows(f"Losing its disk would lose {'no' if only_here == '0' else only_here} message")
     assert browser.heading() == f"{last} {tag}"
     assert ("orders/audit" in browser.rows()) == (site.trouble != "killed")
     check(browser, site, "drained")
@@ -253,7 +253,8 @@ def test_the_trouble_ends_without_a_reload(site, browser):
 def finish_the_drain(site, browser):
     last = site.last
     go(browser, site, "/nodes")
-    last.ask("POST", "/channel/empty", topic="orders", channel="billing")
+    *_, slow, _ = site.cluster.consumers
+    slow.close()
     browser.shows("drained, nothing left")
     browser.press("End the drain")
     browser.shows("The node accepts messages again.")
