@@ -248,6 +248,13 @@ impl ReplayLedger {
         }
     }
 
+    /// Notes the end of a job with a lease. The replays so far need not deliver it once more.
+    pub(crate) fn finished_lease(&mut self, number: u64, topic: u32, channel: u32) {
+        for replay in self.replays.iter_mut().filter(|replay| replay.is_of(topic, channel)) {
+            replay.note_spared(number);
+        }
+    }
+
     /// Whether a replay has brought a message to a channel, which has not finished it since.
     pub(crate) fn is_unfinished(&self, number: u64, channel: u32) -> bool {
         self.progress.get(&(number, channel)) == Some(&Progress::Delivered)
@@ -258,6 +265,7 @@ impl ReplayLedger {
     fn still_owes(&self, replay: &Replay, number: u64, now: u64) -> bool {
         self.messages.get(&number).is_some_and(|message| replay.owes(message, now))
             && !replay.has_delivered(number)
+            && !replay.has_spared(number)
             && !self.deleted_for_space.contains(&number)
     }
 

@@ -28,6 +28,7 @@ pub(crate) struct Replay {
     settled: Option<u64>,
     /// The messages that the channel has got since the request.
     delivered: BTreeSet<u64>,
+    spared: BTreeSet<u64>,
     /// The messages whose FIN it has undone.
     reopened: BTreeSet<u64>,
     /// The messages that each node has begun anew, with their first attempt.
@@ -52,6 +53,7 @@ impl Replay {
             node_count,
             settled: None,
             delivered: BTreeSet::new(),
+            spared: BTreeSet::new(),
             reopened: BTreeSet::new(),
             restarted: BTreeSet::new(),
         };
@@ -70,6 +72,15 @@ impl Replay {
 
     pub(super) const fn requested_at_node(&self) -> usize {
         self.at.node
+    }
+
+    /// Notes that a worker has finished a job which the replay has left with it.
+    pub(super) fn note_spared(&mut self, number: u64) {
+        self.spared.insert(number);
+    }
+
+    pub(super) fn has_spared(&self, number: u64) -> bool {
+        self.spared.contains(&number)
     }
 
     pub(super) fn is_known_at(&self, node: usize) -> bool {

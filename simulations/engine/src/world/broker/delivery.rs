@@ -369,6 +369,9 @@ impl World<'_> {
             Answer::Finish => {
                 b.counters.finished += 1;
                 b.replica_ledger.finished(index, number, channel);
+                if b.has_lease(subscription, id) {
+                    b.replays.finished_lease(number, subscription.topic, channel);
+                }
                 b.note_finish_for_replays(subscription, number, self.now);
                 b.observer.finished(number, channel, self.now);
                 "finish"

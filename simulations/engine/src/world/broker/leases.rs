@@ -8,6 +8,17 @@ use crate::broker::process::Answer;
 use crate::broker::{Brokers, Subscription, names};
 use crate::world::World;
 
+impl Brokers {
+    /// Whether any node knows a lease for a message of this channel.
+    pub(super) fn has_lease(&self, of: Subscription, id: u64) -> bool {
+        let topic = names::topic(of.topic);
+        let channel = names::channel(of.channel);
+        let mut replicators =
+            self.hosts.iter().filter_map(|host| host.process.as_ref()?.replicator());
+        replicators.any(|it| it.leases().get(&topic, &channel, id).is_some())
+    }
+}
+
 impl World<'_> {
     /// Offers the new leases of a connection to its gateway, if it is a leg.
     pub(super) fn offer_leases(&mut self, b: &mut Brokers, to: Subscription, leg: Option<u32>) {
