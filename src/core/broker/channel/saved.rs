@@ -244,7 +244,9 @@ impl Channel {
         cursor.take_jumps();
         cursor.finish_elsewhere(&finished);
         cursor.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
-        pending.sort_unstable_by_key(|pending| pending.position);
+        // After a crash during a seek, the saved state may name a record twice.
+        pending.sort_unstable_by_key(|it| (it.position, std::cmp::Reverse(it.attempts)));
+        pending.dedup_by_key(|pending| pending.position);
         let mut unfinished = log.skipped();
         for seq in pending.iter().map(|pending| pending.position.seq) {
             unfinished.insert(seq, seq + 1);
