@@ -12,7 +12,7 @@ use std::time::Duration;
 use grapevine_config::{ReplicasRule, Safety};
 use grapevine_executor::ExecutorState;
 use grapevine_gossip::NodeId;
-use grapevine_leases::Keeper;
+use grapevine_leases::Owner;
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::{
     AbsentNode, Config, DamageSummary, HomeReport, Input, Metrics, ReplicaTarget, Replicator,
@@ -208,13 +208,13 @@ impl Replication {
     }
 
     /// The number of running jobs with leases whose workers are connected to this node.
-    pub(crate) fn kept_leases(&self, now: Moment) -> u64 {
+    pub(crate) fn owned_leases(&self, now: Moment) -> u64 {
         let (NodeId(id), epoch) = self.identity();
         let state = self.state.lock();
         let table = state.core.leases();
         let channels = table.topics().into_iter().flat_map(|topic| table.of_topic(&topic));
         let running = channels.flat_map(|(_, leases)| leases).filter(|it| it.is_running(now));
-        running.filter(|lease| lease.keeper() == Keeper::Node { id, epoch }).count() as u64
+        running.filter(|lease| lease.owner() == Owner::Node { id, epoch }).count() as u64
     }
 
     /// Has it checked soon whether a connection to `node` opens, because one has failed.

@@ -62,7 +62,7 @@ impl Deadlines {
 
 /// The process that has the worker's connection. If that process is lost, so is the lease.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Keeper {
+pub enum Owner {
     /// None that the nodes know: the worker has a receipt, or its gateway has not said so.
     Unknown,
     /// This process. The replicator names it before other nodes get the lease.
@@ -88,7 +88,7 @@ pub struct JobLease {
     deadlines: Deadlines,
     outcome: Option<Outcome>,
     is_applied: bool,
-    keeper: Keeper,
+    owner: Owner,
 }
 
 impl JobLease {
@@ -101,19 +101,19 @@ impl JobLease {
             deadlines,
             outcome: None,
             is_applied: false,
-            keeper: Keeper::Unknown,
+            owner: Owner::Unknown,
         }
     }
 
-    /// The same lease with this keeper.
+    /// The same lease with this owner.
     #[must_use]
-    pub const fn kept_by(self, keeper: Keeper) -> Self {
-        Self { keeper, ..self }
+    pub const fn with_owner(self, owner: Owner) -> Self {
+        Self { owner, ..self }
     }
 
     /// The process that has the worker's connection.
-    pub const fn keeper(&self) -> Keeper {
-        self.keeper
+    pub const fn owner(&self) -> Owner {
+        self.owner
     }
 
     /// The id of the message.
@@ -186,8 +186,8 @@ impl JobLease {
         }
         self.outcome = self.outcome.or(other.outcome);
         self.is_applied |= other.is_applied;
-        if self.keeper == Keeper::Unknown {
-            self.keeper = other.keeper;
+        if self.owner == Owner::Unknown {
+            self.owner = other.owner;
         }
     }
 
@@ -204,9 +204,9 @@ impl JobLease {
             Some(Outcome::Lost(Disconnect::Gateway)) => (6, 0),
             Some(Outcome::Lost(Disconnect::Stop)) => (7, 0),
         };
-        let (keeper, epoch) = match self.keeper {
-            Keeper::Node { id, epoch } => (id, epoch),
-            Keeper::Unknown | Keeper::Here => (0, 0),
+        let (owner, epoch) = match self.owner {
+            Owner::Node { id, epoch } => (id, epoch),
+            Owner::Unknown | Owner::Here => (0, 0),
         };
         [
             self.id,
@@ -218,14 +218,14 @@ impl JobLease {
             kind,
             delay,
             self.is_applied.into(),
-            keeper,
+            owner,
             epoch,
         ]
     }
 
     /// Reads what [`encode`](Self::encode) wrote. Returns `None` for anything else.
     pub fn decode(numbers: WireLease, now: Moment) -> Option<Self> {
-        let [id, serial, attempts, next, latest, timeout, kind, delay, is_applied, keeper, epoch] =
+        let [id, serial, attempts, next, latest, timeout, kind, delay, is_applied, owner, epoch] =
             numbers;
         let time = |ms| Some(Duration::from_millis(ms)).filter(|time| *time <= TIME_MAX);
         let outcome = match kind {
@@ -246,7 +246,7 @@ impl JobLease {
             deadlines: Deadlines::new(now + time(next)?, now + time(latest)?, time(timeout)?),
             outcome,
             is_applied: is_applied != 0,
-            keeper: if epoch == 0 { Keeper::Unknown } else { Keeper::Node { id: keeper, epoch } },
+            owner: if epoch == 0 { Owner::Unknown } else { Owner::Node { id: owner, epoch } },
         })
     }
 }

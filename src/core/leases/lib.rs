@@ -17,6 +17,6 @@ mod job_lease;
 mod table;
 mod worker_leases;
 
-pub use job_lease::{Answer, Deadlines, Disconnect, JobLease, Keeper, Outcome, WireLease};
+pub use job_lease::{Answer, Deadlines, Disconnect, JobLease, Outcome, Owner, WireLease};
 pub use table::{LeaseTable, Merged};
 pub use worker_leases::WorkerLeases;

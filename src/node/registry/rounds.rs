@@ -71,7 +71,7 @@ impl Registry {
         let awaiting_failover = self.replication.messages_awaiting_failover_only_here();
         // A node must not look empty while its workers need it for jobs that have moved on.
         let running =
-            if self.is_draining() { self.replication.kept_leases(self.clock.moment()) } else { 0 };
+            if self.is_draining() { self.replication.owned_leases(self.clock.moment()) } else { 0 };
         Backlog {
             unfinished: running.max(unfinished + awaiting_failover),
             only_here: only_here + awaiting_failover,

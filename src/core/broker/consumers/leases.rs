@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use grapevine_leases::{Deadlines, JobLease, Keeper, WorkerLeases};
+use grapevine_leases::{Deadlines, JobLease, Owner, WorkerLeases};
 use grapevine_protocol::Moment;
 
 use super::{ConsumerId, Consumers};
@@ -24,8 +24,8 @@ impl Consumers {
         let (serial, timeout) = receipt.unwrap_or((now.wall as u32, consumer.msg_timeout));
         let deadlines = Deadlines::new(entry.deadline, entry.delivered_at + timeout_max, timeout);
         let is_direct = receipt.is_none() && consumer.worker_state.is_none();
-        let keeper = if is_direct { Keeper::Here } else { Keeper::Unknown };
-        let lease = JobLease::new(id, serial, entry.pending.attempts, deadlines).kept_by(keeper);
+        let owner = if is_direct { Owner::Here } else { Owner::Unknown };
+        let lease = JobLease::new(id, serial, entry.pending.attempts, deadlines).with_owner(owner);
 
         // Any node takes the answer to a receipt.
         if receipt.is_none() {

@@ -1,7 +1,7 @@
 //! The client's messages that have moved to another node. The gateway takes their
 //! [leases](grapevine_leases) over, so that they outlast their legs.
 
-use grapevine_leases::{Answer, Disconnect, JobLease, Keeper};
+use grapevine_leases::{Answer, Disconnect, JobLease, Owner};
 use grapevine_protocol::{MessageId, Moment};
 
 use super::{InFlightTable, Source, Step};
@@ -16,7 +16,7 @@ impl InFlightTable {
             delivered.source = Source::Lost { has_replicas: true };
             self.lost += 1;
             self.leases.insert(lease);
-            self.lease_reports.push(lease.kept_by(Keeper::Here));
+            self.lease_reports.push(lease.with_owner(Owner::Here));
             self.credits.answered(node, 1, now);
             return self.returns.push(Step::TakeLease(node, id));
         }

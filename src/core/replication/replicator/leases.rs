@@ -6,7 +6,7 @@
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_leases::{
-    Answer, Disconnect, JobLease, Keeper, LeaseTable, Merged, Outcome, WireLease,
+    Answer, Disconnect, JobLease, LeaseTable, Merged, Outcome, Owner, WireLease,
 };
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 
@@ -45,8 +45,8 @@ impl Replicator {
         channel: &ChannelName,
         leases: &[JobLease],
     ) {
-        let me = Keeper::Node { id: self.me.0, epoch: self.epoch };
-        let named = |it: &JobLease| if it.keeper() == Keeper::Here { it.kept_by(me) } else { *it };
+        let me = Owner::Node { id: self.me.0, epoch: self.epoch };
+        let named = |it: &JobLease| if it.owner() == Owner::Here { it.with_owner(me) } else { *it };
         let leases = &Vec::from_iter(leases.iter().map(named));
         for node in Vec::from_iter(self.streams.keys().copied()) {
             self.send_leases(now, node, topic, channel, leases);
@@ -60,7 +60,7 @@ impl Replicator {
         self.leases.forget_old(now);
         for topic in self.leases.topics() {
             for (channel, mut leases) in self.leases.of_topic(&topic) {
-                leases.retain(|lease| lease.is_running(now) && self.is_keeper_lost(lease.keeper()));
+                leases.retain(|lease| lease.is_running(now) && self.is_owner_lost(lease.owner()));
                 for lease in &mut leases {
                     lease.answer(Answer::End(Outcome::Lost(Disconnect::Stop)), now);
                 }
@@ -69,8 +69,8 @@ impl Replicator {
         }
     }
 
-    fn is_keeper_lost(&self, keeper: Keeper) -> bool {
-        let Keeper::Node { id, epoch } = keeper else { return false };
+    fn is_owner_lost(&self, owner: Owner) -> bool {
+        let Owner::Node { id, epoch } = owner else { return false };
         match self.streams.get(&NodeId(id)) {
             Some(stream) => stream.epoch > epoch,
             None if NodeId(id) == self.me => self.epoch > epoch,

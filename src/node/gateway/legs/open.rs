@@ -28,7 +28,7 @@ pub(super) enum Event {
     Role(watch::Receiver<HomeRole>),
     Opened(String, Box<Result<Connected, LegError>>),
     Stopping,
-    /// The gateway waits for its clients no longer.
+    /// The time for running jobs is up, so the gateway closes its clients.
     Dismissed,
 }
 

@@ -1,7 +1,7 @@
 //! Carries [leases](grapevine_leases) from a node to a gateway, and their answers to all nodes.
 
 use grapevine_executor::Executor;
-use grapevine_leases::{Keeper, Outcome};
+use grapevine_leases::{Outcome, Owner};
 
 use crate::broker::gateways::Frame;
 use crate::broker::process::Answer;
@@ -54,7 +54,7 @@ impl World<'_> {
                 Some(Outcome::Unseen | Outcome::Lost(_)) => Answer::Unseen,
             };
             // The first report only names the gateway.
-            if lease.keeper() != Keeper::Here {
+            if lease.owner() != Owner::Here {
                 self.note_taken_answer(b, from, (lease.id(), number), answer);
             }
             self.on_machine(b, gateway, |machine| {
