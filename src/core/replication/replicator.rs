@@ -285,7 +285,7 @@ impl Replicator {
             }
         }
         if leaving == Leaving::Stops {
-            self.save_replays();
+            self.save_before_stop();
         }
 
         self.leaving = leaving;

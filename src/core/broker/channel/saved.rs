@@ -244,7 +244,7 @@ impl Channel {
         cursor.take_jumps();
         cursor.finish_elsewhere(&finished);
         cursor.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
-        // After a crash during a seek, the saved state may name a record twice.
+        // A seek leaves messages pending ahead of the cursor, and catching up adds them again.
         pending.sort_unstable_by_key(|it| (it.position, std::cmp::Reverse(it.attempts)));
         pending.dedup_by_key(|pending| pending.position);
         let mut unfinished = log.skipped();

@@ -132,11 +132,14 @@ impl Replicator {
         }
     }
 
-    /// Saves the progress of replays before a stop. The next start takes that from the states, and
-    /// not from the journals, which a crash may have left behind the beginning of a replay.
-    pub(super) fn save_replays(&mut self) {
+    /// Saves, before a stop, the progress that the next start could learn nowhere else.
+    pub(super) fn save_before_stop(&mut self) {
         let unsaved = self.active_replicas().filter(|(_, replica)| {
-            replica.unsaved_since().is_some() && replica.state().has_replays()
+            let state = replica.state();
+            // A crash may have left the journal behind the beginning of a replay. The journal also
+            // lacks the deferred publishes that were finished ahead of their channel.
+            let is_only_here = state.has_replays() || state.replica_nodes.len() == 1;
+            replica.unsaved_since().is_some() && is_only_here
         });
         for chapter in Vec::from_iter(unsaved.map(|(chapter, _)| chapter.clone())) {
             self.save(&chapter, false);
