@@ -265,6 +265,11 @@ impl<D: Disk> StoredTopic<D> {
         (!files.is_gone).then(work)
     }
 
+    /// Whether [`takes_lack_of_channels`](Self::takes_lack_of_channels) would return `true`.
+    pub fn lacks_channels(&self) -> bool {
+        self.lacks_channels.load(Ordering::Relaxed)
+    }
+
     /// Returns `true` once if the start did not find the topic's channels. In that case, create all
     /// channels that other nodes know in one step, or the first one would take all the messages.
     pub fn takes_lack_of_channels(&self) -> bool {

@@ -49,6 +49,9 @@ impl MissingChannels {
         for topic in 0..b.topics {
             let process = b.hosts[node].process.as_ref();
             let Some(process) = process.filter(|it| it.has_topic(topic)) else { continue };
+            if process.topic(topic).is_some_and(|it| it.lacks_channels()) {
+                continue; // its first channel brings all that gossip knows
+            }
             let present = process.channels(topic);
             for channel in (0..b.plan.channels as u32).filter(|it| !present.contains(it)) {
                 missing.insert((topic, channel), creation_at(b, node, topic, channel));
