@@ -413,6 +413,10 @@ impl HomeLedger {
                 return Err(ONE_AT_A_TIME.broken(node, what));
             }
             self.excuse(reach, ONE_AT_A_TIME, &what)?;
+            if other.number == number {
+                // A message has one lease, so the answer of either worker frees its key.
+                self.flights.answered(to, number, None);
+            }
         }
         Ok(())
     }

@@ -147,8 +147,9 @@ impl World<'_> {
         if state.leg.is_some() {
             self.share_channel(b, LocalTopic { node: index, topic }, channel);
         }
+        let seed = b.rng.draw(&[PULL, b.counters.connections]).unit(0).to_bits();
         let process = b.hosts[index].process.as_mut();
-        let Some(conn) = process.and_then(|it| it.subscribe(topic, channel, rdy)) else {
+        let Some(conn) = process.and_then(|it| it.subscribe(topic, channel, rdy, seed)) else {
             return Ok(None);
         };
         b.counters.connections += 1;

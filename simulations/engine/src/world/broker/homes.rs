@@ -121,7 +121,12 @@ impl World<'_> {
         if is_on_new_disk && b.hosts[at.node].joined_id != Some(id) {
             b.home_ledger.views.note_warning(at.topic, self.now);
         }
-        let has_stream = |other| b.streams.is_open(at.node, other);
+        let replicator = b.hosts[at.node].process.as_ref().and_then(|it| it.replicator());
+        // A home learns of a node only from the first frame on its stream.
+        let has_stream = |other: usize| {
+            b.streams.is_open(at.node, other)
+                && replicator.as_ref().is_some_and(|it| it.is_connected(self.nodes[other].id))
+        };
         b.home_ledger.views.work(at, self.nodes.len(), has_stream, self.now)
     }
 
