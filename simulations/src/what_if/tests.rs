@@ -289,9 +289,11 @@ fn stock_consumers_miss_a_restarted_node_until_their_next_lookup_and_a_gateway_d
 fn advice_on_duplicates_names_a_setting_that_a_run_has_found_to_help() {
     let mut cluster = cluster(1, Durability::Kernel);
     assert_eq!(figures(&cluster, "rolling-restart").delivered_twice, 0, "gateways keep jobs");
+    // A restart repeats what was finished since the last checkpoint, unless a replica knows of it.
     cluster.settings.has_gateway = false;
-    let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
-    assert!(advice.iter().any(|it| it.contains("delivers none twice")), "{advice:?}");
+    let advice = advice(&cluster, &[play(&cluster, "crash-n1")]);
+    let names_it = |it: &String| it.contains("delivered twice") && it.contains("`safety");
+    assert!(advice.iter().any(names_it), "{advice:?}");
 }
 
 /// Two nodes without zones, which both must have each message.
