@@ -38,7 +38,7 @@ use tracing::info;
 
 use self::active::ActiveTopics;
 use self::clock_steps::ClockWatch;
-pub(crate) use self::rounds::in_parallel;
+pub(crate) use self::rounds::{ROUND_SPREAD, in_parallel};
 use self::settings::SettingsLink;
 use self::timer_task::TimerTask;
 use crate::client::Client;

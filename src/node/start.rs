@@ -343,7 +343,8 @@ fn start_tasks(
     tasks.spawn(forward::run(Arc::clone(&node.forwarder)));
     tasks.spawn(replication::upkeep::run(Arc::clone(registry)));
     if !registry.is_fsync() {
-        tasks.spawn(checkpointer::run_syncs(Arc::clone(registry), node.options.sync_timeout));
+        tasks
+            .spawn(crate::background::syncer::run(Arc::clone(registry), node.options.sync_timeout));
     }
     tasks
 }

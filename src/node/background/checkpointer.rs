@@ -1,4 +1,4 @@
-//! The tasks that write checkpoints and the mark of message ids, and that sync in the background.
+//! The tasks that write checkpoints and the mark of message ids.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +9,10 @@ use tokio::time::Instant;
 use tracing::error;
 
 use crate::health::Task;
-use crate::registry::Registry;
+use crate::registry::{ROUND_SPREAD, Registry};
 
 /// Time between checkpoints. After a crash, messages finished since the last one come again.
 const ROUND: Duration = Duration::from_secs(1);
-
-/// Minimum time between two background syncs, even if many messages arrive.
-const SYNC_PERIOD_MIN: Duration = Duration::from_millis(250);
 
 /// Work that needs the statistics which a round has left.
 type AfterRound = Arc<dyn Fn() + Send + Sync>;
@@ -42,8 +39,11 @@ async fn run_id_marks(registry: &Arc<Registry>) {
 }
 
 async fn run_checkpoints(registry: &Arc<Registry>, after_round: AfterRound) {
+    let mut began = Instant::now();
     for number in 1_u64.. {
-        tokio::time::sleep(ROUND).await;
+        // A round spreads its work over some time, which must not delay the next one.
+        tokio::time::sleep(ROUND - began.elapsed().min(ROUND_SPREAD)).await;
+        began = Instant::now();
         let registry = Arc::clone(registry);
         let after_round = Arc::clone(&after_round);
         let checks_ages = number.is_multiple_of(EXPIRY_ROUNDS);
@@ -63,26 +63,4 @@ fn save_ids(registry: &Registry, saved: u64) -> u64 {
     let error = registry.save_ids().err();
     registry.health().tried(Task::Ids, None, error.as_ref());
     if error.is_none() { high_water } else { saved }
-}
-
-/// Syncs published messages, at the latest after `--sync-timeout` or `--sync-every` messages of a
-/// topic.
-pub(crate) async fn run_syncs(registry: Arc<Registry>, sync_timeout: Duration) {
-    let mut sync_all_at = Instant::now() + sync_timeout;
-    loop {
-        let _ = tokio::time::timeout_at(sync_all_at, registry.sync_wanted()).await;
-        let is_for_all = Instant::now() >= sync_all_at;
-        if is_for_all {
-            sync_all_at = Instant::now() + sync_timeout;
-        }
-        let syncing = Arc::clone(&registry);
-        let synced = task::blocking(move || match is_for_all {
-            true => syncing.sync_logs(),
-            false => syncing.sync_busy_topics(),
-        });
-        if let Err(error) = synced.await {
-            error!(%error, "background sync failed");
-        }
-        tokio::time::sleep(SYNC_PERIOD_MIN).await;
-    }
 }

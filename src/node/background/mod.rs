@@ -3,6 +3,7 @@
 pub(crate) mod checkpointer;
 pub(crate) mod dead_letters;
 pub(crate) mod disk_watch;
+pub(crate) mod syncer;
 
 use std::time::Duration;
 

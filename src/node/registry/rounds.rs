@@ -10,9 +10,11 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use grapevine_admin::health::Backlog;
+use grapevine_protocol::TopicName;
+use grapevine_replication::Chapter;
 use tracing::{error, info, warn};
 
 use super::Registry;
@@ -23,6 +25,9 @@ use crate::topic::Topic;
 /// Measured on a virtual disk with ext4: 3,000 topics take 1 s file by file and 0.15 s together.
 /// For a few topics that call may be slow, because it also waits for writes of other programs.
 const SINGLY_MAX: usize = 64;
+
+/// The time over which a round spreads the checkpoints of many topics.
+pub(crate) const ROUND_SPREAD: Duration = Duration::from_millis(250);
 
 impl Registry {
     /// Gives each active topic its round. `checks_ages`: idle ones drop what has become too old.
@@ -50,7 +55,7 @@ impl Registry {
         for topic in quiet.iter() {
             visit(topic);
         }
-        in_parallel(&busy, visit);
+        spread(&busy, ROUND_SPREAD, visit);
         self.data_path.small_files().retry();
         self.retry_failed_tasks();
     }
@@ -101,25 +106,23 @@ impl Registry {
         self.sync_wanted.notified().await;
     }
 
-    /// Syncs the messages that were published or replicated since the last call.
-    pub(crate) fn sync_logs(&self) {
-        self.sync_topics(1);
-        let executor = self.executor();
-        in_parallel(&executor.take_unsynced_replicas(), |chapter| executor.sync_replica(chapter));
-    }
-
-    /// Syncs only the topics that have reached `-sync-every`. The quiet ones can wait for
-    /// `-sync-timeout`, however busy their neighbours are.
-    pub(crate) fn sync_busy_topics(&self) {
-        self.sync_topics(self.options.sync_every.max(1));
-    }
-
-    fn sync_topics(&self, messages_min: u64) {
+    /// The topics with unsynced messages that have their turn, or have reached `-sync-every`.
+    pub(crate) fn topics_to_sync(&self, has_turn: impl Fn(&TopicName) -> bool) -> Vec<Arc<Topic>> {
         let mut topics = self.active.list();
-        topics.retain(|topic| topic.storage().unsynced_messages() >= messages_min);
-        in_parallel(&topics, |topic| {
+        topics.retain(|topic| {
+            let unsynced = topic.storage().unsynced_messages();
+            unsynced > 0 && (unsynced >= self.options.sync_every || has_turn(topic.name()))
+        });
+        topics
+    }
+
+    /// Syncs topics and replicas, spread over some `time`.
+    pub(crate) fn sync_logs(&self, topics: &[Arc<Topic>], replicas: &[Chapter], time: Duration) {
+        let share = topics.len() as f64 / (topics.len() + replicas.len()).max(1) as f64;
+        spread(topics, time.mul_f64(share), |topic| {
             topic.storage().sync_now();
         });
+        spread(replicas, time.mul_f64(1.0 - share), |it| self.executor().sync_replica(it));
     }
 
     /// Writes all messages that are only in memory.
@@ -158,6 +161,21 @@ const THREADS_MAX: usize = 8;
 
 /// Minimum number of items for a thread. Starting one costs as much as a few small files.
 const ITEMS_MIN: usize = 8;
+
+/// The longest pause between two items of work that is spread.
+const GAP_MAX: Duration = Duration::from_millis(10);
+
+/// As [`in_parallel`], but the items begin one after the other within some `time`. Clients then
+/// wait for at most one of them.
+fn spread<T: Sync>(items: &[T], time: Duration, work: impl Fn(&T) + Sync) {
+    let start = Instant::now();
+    let gap = GAP_MAX.min(time.div_f64(items.len().max(1) as f64));
+    let planned = Vec::from_iter((0..).map(|place| start + gap * place).zip(items));
+    in_parallel(&planned, |(at, item)| {
+        std::thread::sleep(at.saturating_duration_since(Instant::now()));
+        work(item);
+    });
+}
 
 /// Runs `work` for every item, in any order, and returns when all are done.
 pub(crate) fn in_parallel<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
