@@ -10,7 +10,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{
     HomeChange, HomePolicy, HomeProgress, HomePurpose, HomeRole, Input, MOVE_REST_BYTES_MAX,
-    PendingAction, SavedHomes, Term,
+    MoveRefusal, PendingAction, SavedHomes, Term,
 };
 use grapevine_storage::{SharedText, SmallFile};
 use parking_lot::Mutex;
@@ -329,6 +329,17 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn leave_homes(self) {
         self.host().replicator().leave_homes(self.host().now().mono);
         self.host().wake_driver();
+    }
+
+    /// Begins to move a home to another node, because an operator asks for it.
+    ///
+    /// # Errors
+    ///
+    /// [`MoveRefusal`].
+    pub fn move_home(self, topic: &TopicName, to: NodeId) -> Result<(), MoveRefusal> {
+        self.host().replicator().move_home(self.host().now().mono, topic, to)?;
+        self.host().wake_driver();
+        Ok(())
     }
 
     /// Whether all homes have moved that can, and all that this node had is at its home.

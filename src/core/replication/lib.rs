@@ -103,7 +103,8 @@ mod shortage_wait;
 
 pub use self::replicator::expected::AbsentNode;
 pub use self::replicator::home::{
-    DedupIds, HOME_MOVE_MAX, HomePolicy, HomePurpose, Homes, MOVE_REST_BYTES_MAX, SavedHomes,
+    DedupIds, HOME_MOVE_MAX, HomePolicy, HomePurpose, Homes, MOVE_REST_BYTES_MAX, MoveRefusal,
+    SavedHomes,
 };
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::leave::TooFewNodes;

@@ -40,6 +40,7 @@ mod liveness;
 #[cfg(test)]
 mod model_tests;
 pub(crate) mod output_queue;
+mod placement;
 pub(crate) mod primary;
 pub(crate) mod publish;
 pub(crate) mod receive;
@@ -61,6 +62,7 @@ mod saves;
 pub(crate) mod send;
 pub(crate) mod settings;
 pub(crate) mod stream;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -79,6 +81,7 @@ use self::home::Homes;
 use self::idle::ActiveSet;
 use self::liveness::Liveness;
 use self::output_queue::OutputQueue;
+use self::placement::Placement;
 use self::replica::{Joined, Replica, Role};
 use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
@@ -147,6 +150,9 @@ pub struct Replicator {
     bundles: Bundles,
     metrics: Metrics,
     next_round: Moment,
+    placement: Placement,
+    /// The chapters whose progress the last round wants saved, the most urgent last.
+    unsaved_progress: Vec<Chapter>,
 }
 
 /// Time between two rounds over the active replicas.
@@ -197,6 +203,8 @@ impl Replicator {
             bundles: Bundles::default(),
             metrics: Metrics::default(),
             next_round: Moment::default(),
+            placement: Placement::default(),
+            unsaved_progress: Vec::new(),
         }
     }
 
@@ -307,6 +315,7 @@ impl Replicator {
         if has_repairs
             || self.homes.is_busy()
             || !self.unsent_updates.is_empty()
+            || !self.unsaved_progress.is_empty()
             // This runs for each message, so only the wake looks for publishers that still wait.
             || !self.awaiting_durability.is_empty()
         {
@@ -557,7 +566,7 @@ impl Replicator {
             self.review_replicas(now);
         }
         if now < self.next_round {
-            return;
+            return self.save_some_progress(now);
         }
         self.next_round = now + ROUND_PERIOD;
         self.hang_up_on_silent(now);
@@ -573,6 +582,7 @@ impl Replicator {
                 self.reconcile(now, chapter);
             }
             self.save_progress(now);
+            self.review_placement(now);
         }
         self.end_round(now, &chapters);
     }

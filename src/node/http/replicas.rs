@@ -119,9 +119,7 @@ fn factor_setting(node: &Node, topic: &TopicName) -> Response {
 
 /// The parameter `node`: a node that is not alive, or this node itself.
 fn absent_node(node: &Node, query: &Query) -> Result<NodeId, ApiError> {
-    let id = query.require("node", "MISSING_ARG_NODE")?;
-    let id = u64::from_str_radix(id, 16).map(NodeId);
-    let id = id.map_err(|_| ApiError::bad_request("INVALID_ARG_NODE"))?;
+    let id = node_id(query)?;
     let members = node.registry.cluster().handle().members();
     let is_alive =
         members.iter().any(|member| member.node == id && member.state != MemberState::Down);
@@ -129,6 +127,12 @@ fn absent_node(node: &Node, query: &Query) -> Result<NodeId, ApiError> {
         return Err(NODE_IS_ALIVE);
     }
     Ok(id)
+}
+
+/// The id in the parameter `node`.
+pub(super) fn node_id(query: &Query) -> Result<NodeId, ApiError> {
+    let id = u64::from_str_radix(query.require("node", "MISSING_ARG_NODE")?, 16);
+    id.map(NodeId).map_err(|_| ApiError::bad_request("INVALID_ARG_NODE"))
 }
 
 fn document(deleted: bool, report: Report) -> ChapterDocument {

@@ -40,6 +40,8 @@ pub(super) enum Occasion<'a> {
     HomeElsewhere,
     /// The primary does its regular work.
     Round,
+    /// Nodes have come or gone, a while ago.
+    NodesChanged,
     /// Publishes are acknowledged, with the in-sync replicas in this condition.
     Acknowledgement(&'a InSync),
 }
@@ -63,6 +65,7 @@ impl Replicator {
                 return replica.state().range_count() > OPEN_RANGES_MAX
                     || self.fills_low_disk(replica);
             }
+            Occasion::NodesChanged => return self.is_misplaced(now, chapter),
             Occasion::Acknowledgement(in_sync) => in_sync,
         };
         if self.leaving_for(&chapter.topic) != Leaving::No {

@@ -314,16 +314,7 @@ impl Replicator {
             self.begin_term(now, &chapter, "an operator has given its primary up");
         }
     }
-
-    /// The rank of `node` as an in-sync replica for `topic`. Topics share a few sets of in-sync
-    /// replicas. So streams are few, and two nodes that fail together seldom have both replicas.
-    pub(super) fn rank_of_topic(&self, topic: &TopicName, node: NodeId) -> u64 {
-        rank(mix(self.me.0) ^ (hash_of(topic) % REPLICA_SETS), node)
-    }
 }
-
-/// Number of replica sets of one writer.
-const REPLICA_SETS: u64 = 4;
 
 /// The rank of `node` in an order that depends on `seed`: rendezvous hashing.
 pub(super) const fn rank(seed: u64, node: NodeId) -> u64 {
@@ -341,7 +332,7 @@ pub(super) fn rank_for_topic(topic: &TopicName, node: NodeId) -> u64 {
     rank(hash_of(topic), node)
 }
 
-fn hash_of(topic: &TopicName) -> u64 {
+pub(super) fn hash_of(topic: &TopicName) -> u64 {
     topic.bytes().fold(0, |sum: u64, byte| mix(sum ^ u64::from(byte)))
 }
 

@@ -84,7 +84,7 @@ use grapevine_protocol::{Moment, TopicName};
 
 pub use self::ids::DedupIds;
 pub use self::moves::HOME_MOVE_MAX;
-pub use self::relocate::MOVE_REST_BYTES_MAX;
+pub use self::relocate::{MOVE_REST_BYTES_MAX, MoveRefusal};
 pub(crate) use self::retries::{StoredRecord, decode_retries};
 pub use self::table::{HomePolicy, HomePurpose, Homes, SavedHomes};
 use self::topic::Phase;

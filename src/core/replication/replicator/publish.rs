@@ -76,24 +76,14 @@ impl Replicator {
         target: ReplicaTarget,
     ) -> Result<Chapter, TooFew> {
         let others = usize::from(target.factor.saturating_sub(1));
-        let mut in_sync = self.available_nodes(now);
-        if in_sync.len().min(others) + 1 < self.fitted(target.min.into()) {
+        let available = self.available_nodes(now);
+        if available.len().min(others) + 1 < self.fitted(target.min.into()) {
             return Err(TooFew);
         }
         let chapter = self.next_chapter(topic);
         let epoch = self.epoch;
         let followed = self.replicas_to_follow(now, &chapter, target.factor.into());
-        in_sync.sort_by_key(|&node| {
-            let rank = self.rank_of_topic(topic, node);
-            let is_low = self.has_low_disk(node);
-            (
-                self.is_silent(node, topic),
-                !followed.contains(&node),
-                self.liveness.is_same_zone(node),
-                is_low,
-                rank,
-            )
-        });
+        let mut in_sync = self.by_placement(topic, available, &followed);
         in_sync.truncate(others);
         let state = ChapterState {
             channels: channels.iter().map(|channel| (Reader::of(channel), Ranges::new())).collect(),

@@ -1,7 +1,7 @@
 //! Sends records to the nodes that should have them and lack them.
 //!
 //! A chapter with records to send is queued on the stream to that node. The records are read
-//! through [`Output::Read`] and sent in groups, of which few are on their way at a time. Records
+//! through [`Output::Read`] and sent in groups, as far as the stream's `Window` allows. Records
 //! that restore a missing replica go last, and no faster than `-repair-rate`.
 
 use grapevine_gossip::NodeId;
@@ -9,6 +9,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Position, Span};
 
 use super::Replicator;
+use super::window::Traffic;
 use crate::chapter::Chapter;
 use crate::events::Output;
 use crate::frame::{PIECE_BYTES_MAX, Payload};
@@ -82,7 +83,9 @@ impl Replicator {
     pub(super) fn send_queued(&mut self, now: Moment, to: NodeId) {
         let Some(stream) = self.streams.get_mut(&to) else { return };
         let is_idle = stream.waiting.is_empty() && stream.repairs.is_empty();
-        if is_idle || !stream.has_capacity() {
+        let traffic = if stream.waiting.is_empty() { Traffic::Repair } else { Traffic::Awaited };
+        stream.window.confirm(now, stream.peer_processed);
+        if is_idle || !stream.window.has_capacity(now, traffic) {
             return;
         }
         let mut chapters = std::mem::take(&mut stream.waiting);
@@ -98,7 +101,7 @@ impl Replicator {
             reads += usize::from(!self.outputs.is_blocked(&chapter.topic));
             self.outputs.push_back(Output::Read { chapter, to, from });
         }
-        stream.begin_group(reads);
+        stream.window.begin_group(now, traffic, reads);
     }
 
     /// Sends records that were read for `to`.
@@ -127,7 +130,7 @@ impl Replicator {
             None => {}
         }
         if let Some(stream) = self.streams.get_mut(&to) {
-            stream.sent_in_group(bytes);
+            stream.window.note_sent(now, stream.sent, bytes);
         }
         self.send_queued(now, to);
     }

@@ -33,6 +33,9 @@ const PROGRESS_PERIOD_MAX: Duration = Duration::from_secs(10);
 /// still be open. It then needs no more rounds, and frees its last file.
 const QUIET_AFTER: Duration = Duration::from_secs(30);
 
+/// The saves of a round are spread over its ten wakes. All at once would delay the publishers.
+const SAVES_PER_WAKE: usize = IO_BATCH_JOBS_MAX.div_ceil(10);
+
 impl Replicator {
     /// Saves the state before any later output is carried out.
     pub(super) fn save(&mut self, chapter: &Chapter, mut is_durable: bool) {
@@ -125,10 +128,19 @@ impl Replicator {
             }
         }
         due.sort_unstable();
-        let first = due.into_iter().take(IO_BATCH_JOBS_MAX);
-        for chapter in Vec::from_iter(first.map(|(_, chapter)| chapter.clone())) {
-            self.replicas[&chapter].note_saved_by_round(now);
-            self.save_in_background(&chapter, SavePurpose::Change, false);
+        let first = due.into_iter().take(IO_BATCH_JOBS_MAX).rev();
+        self.unsaved_progress = first.map(|(_, chapter)| chapter.clone()).collect();
+        self.save_some_progress(now);
+    }
+
+    /// Makes the next few of those saves.
+    pub(super) fn save_some_progress(&mut self, now: Moment) {
+        for _ in 0..SAVES_PER_WAKE {
+            let Some(chapter) = self.unsaved_progress.pop() else { break };
+            if self.replicas.get(&chapter).is_some_and(|it| it.unsaved_since().is_some()) {
+                self.replicas[&chapter].note_saved_by_round(now);
+                self.save_in_background(&chapter, SavePurpose::Change, false);
+            }
         }
     }
 

@@ -34,7 +34,7 @@ impl Replicator {
     }
 
     /// Whether there is a stream to `node`, and its first frame has arrived.
-    pub(super) fn is_connected(&self, node: NodeId) -> bool {
+    pub fn is_connected(&self, node: NodeId) -> bool {
         self.streams.get(&node).is_some_and(|stream| stream.revision > 0)
     }
 

@@ -1,13 +1,13 @@
 //! The state of the stream to one other node: how many frames each side has processed, what has
 //! arrived only in part, and which chapters wait to send records.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::Span;
 
-use super::replicate::BYTES_UNDER_WAY_MAX;
+use super::window::Window;
 use crate::capacity::{Capacity, CapacityAccount};
 use crate::chapter::Chapter;
 use crate::frame::{Fitness, Updates};
@@ -65,8 +65,7 @@ pub(super) struct Stream {
     pub(super) waiting: BTreeSet<Chapter>,
     /// Chapters with records to send for a new replica. They go when `waiting` is empty.
     pub(super) repairs: BTreeSet<Chapter>,
-    /// Groups of records that the other node has not processed yet, oldest first.
-    groups: VecDeque<Group>,
+    pub(super) window: Window,
 }
 
 /// Consecutive records, and their bytes that have arrived.
@@ -79,20 +78,6 @@ pub(super) struct Run {
     /// Whether they replace damaged ones.
     pub(super) is_repair: bool,
 }
-
-/// Records of several chapters that were sent together.
-#[derive(Clone, Copy, Debug, Default)]
-struct Group {
-    /// Number of chapters whose records are still being read.
-    reads: usize,
-    /// Number of the last frame.
-    last: u64,
-    bytes: usize,
-}
-
-/// Most groups on their way on one stream. Later records wait for the next group, so that frames
-/// are few and large under load.
-const GROUPS_MAX: usize = 2;
 
 /// How long a node gets no new replicas after it could not write.
 const FULL_PERIOD: Duration = Duration::from_secs(10);
@@ -126,7 +111,7 @@ impl Stream {
             run: None,
             waiting: BTreeSet::new(),
             repairs: BTreeSet::new(),
-            groups: VecDeque::new(),
+            window: Window::new(),
         }
     }
 
@@ -137,38 +122,7 @@ impl Stream {
 
     /// Whether records of a chapter wait until the other node has confirmed an earlier group.
     pub(super) fn is_stalled_with(&self, chapter: &Chapter) -> bool {
-        let is_unconfirmed = self.groups.front().is_some_and(|it| it.last > self.peer_processed);
-        is_unconfirmed && self.waiting.contains(chapter)
-    }
-
-    /// Whether another group may be sent.
-    pub(super) fn has_capacity(&mut self) -> bool {
-        while self
-            .groups
-            .front()
-            .is_some_and(|group| group.reads == 0 && group.last <= self.peer_processed)
-        {
-            self.groups.pop_front();
-        }
-        let bytes: usize = self.groups.iter().map(|group| group.bytes).sum();
-        self.groups.len() < GROUPS_MAX && bytes < BYTES_UNDER_WAY_MAX
-    }
-
-    /// Begins a group of `reads` chapters, whose records are being read.
-    pub(super) fn begin_group(&mut self, reads: usize) {
-        if reads > 0 {
-            self.groups.push_back(Group { reads, ..Group::default() });
-        }
-    }
-
-    /// Notes that the records of one chapter in the oldest unfinished group were sent.
-    pub(super) fn sent_in_group(&mut self, bytes: usize) {
-        let last = self.sent;
-        if let Some(group) = self.groups.iter_mut().find(|group| group.reads > 0) {
-            group.reads -= 1;
-            group.last = last;
-            group.bytes += bytes;
-        }
+        self.window.awaits_more_than(self.peer_processed) && self.waiting.contains(chapter)
     }
 
     /// Whether the other node reported a short time ago that it cannot write.
@@ -178,6 +132,6 @@ impl Stream {
 
     /// Lets new groups begin, whatever becomes of those that are under way.
     pub(super) fn forget_groups(&mut self) {
-        self.groups.clear();
+        self.window = Window::new();
     }
 }

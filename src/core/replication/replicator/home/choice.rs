@@ -102,20 +102,23 @@ impl Replicator {
         self.next_home(topic, &others).unwrap_or(self.me)
     }
 
+    /// Whether the disk of a node is low, and whether it lacks the space for a topic's retention.
+    pub(super) fn shortage(&self, topic: &TopicName, node: NodeId) -> (bool, bool) {
+        let capacity = self.capacity_of(node);
+        let retained = self.chapters_of(topic).filter(|(_, it)| it.state().is_retained());
+        let needs = retained.map(|(_, replica)| need_at(replica, node, As::Primary));
+        (capacity.is_low(), !capacity.covers(needs.fold(Space::new(1, 1), Space::plus)))
+    }
+
     /// The one of `nodes` to which a home moves: one that lacks little of the topic and is not
     /// short of space, and among those the one with the fewest homes. It counts as having one more
     /// from now on.
     pub(super) fn next_home(&mut self, topic: &TopicName, nodes: &[NodeId]) -> Option<NodeId> {
         let best = nodes.iter().copied().min_by_key(|node| {
-            let capacity = self.capacity_of(*node);
-            let retained = self.chapters_of(topic).filter(|(_, it)| it.state().is_retained());
-            let needs = retained.map(|(_, replica)| need_at(replica, *node, As::Primary));
-            let lacks_capacity =
-                (capacity.is_low(), !capacity.covers(needs.fold(Space::new(1, 1), Space::plus)));
             let lacking = self.bytes_lacking(topic, *node, true);
             let long_copy = if lacking > MOVE_REST_BYTES_MAX { lacking } else { 0 };
             let homes = self.streams[node].fitness.homes;
-            (long_copy, lacks_capacity, homes, Reverse(rank_for_topic(topic, *node)))
+            (long_copy, self.shortage(topic, *node), homes, Reverse(rank_for_topic(topic, *node)))
         })?;
         let fitness = &mut self.streams.get_mut(&best)?.fitness;
         fitness.homes = fitness.homes.saturating_add(1);

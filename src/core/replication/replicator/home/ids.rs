@@ -192,7 +192,7 @@ impl Replicator {
         let mut nodes = BTreeSet::from_iter(open.flat_map(|(_, it)| it.in_sync().iter().copied()));
         nodes.retain(|node| available.contains(node));
         if nodes.is_empty() {
-            nodes.extend(available.into_iter().min_by_key(|it| self.rank_of_topic(topic, *it)));
+            nodes.extend(self.by_placement(topic, available, &[]).first());
         }
         for &node in &nodes {
             self.send_ids(node, topic, ids, delay);

@@ -63,6 +63,10 @@ impl Leader {
         &mut self.planned_move
     }
 
+    pub(super) fn has_requested_move(&self) -> bool {
+        self.planned_move.is_some_and(|planned| planned.is_requested)
+    }
+
     pub(super) fn next_home(&self) -> Option<NodeId> {
         self.planned_move.map(|planned| planned.to)
     }

@@ -21,6 +21,8 @@ pub(super) struct Move {
     pub(super) to: NodeId,
     /// Since when the home delivers nothing.
     pub(super) suspended_at: Option<Moment>,
+    /// Whether an operator has asked for it.
+    pub(super) is_requested: bool,
 }
 
 /// What the moves of all homes of this node share.

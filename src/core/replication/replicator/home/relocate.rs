@@ -1,4 +1,4 @@
-//! Moves a home that drains or stops, or cannot serve.
+//! Moves a home that drains or stops, or cannot serve, or that an operator wants elsewhere.
 //!
 //! The home first copies its messages to the next one, while it goes on storing. Then it stops
 //! delivering, and gives its consumers leases. Only then does it make a claim for the other node.
@@ -20,7 +20,48 @@ use crate::home_role::{HomeProgress, HomeRole, PendingAction};
 /// many are not in chapters yet.
 pub const MOVE_REST_BYTES_MAX: u64 = 4 << 20;
 
+/// Why a home does not move on request.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum MoveRefusal {
+    /// This node is not the home.
+    NotHome,
+    /// The home is moving to another node already.
+    Moving,
+    /// The other node is out of reach, leaves, or is short of disk space.
+    Unsuited,
+}
+
 impl Replicator {
+    /// Begins to move a home to the node `to`. It stays here if that node fails meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// [`MoveRefusal`]; nothing has changed.
+    pub fn move_home(
+        &mut self,
+        now: Moment,
+        topic: &TopicName,
+        to: NodeId,
+    ) -> Result<(), MoveRefusal> {
+        let is_suited =
+            self.possible_homes(now).contains(&to) && self.shortage(topic, to) == (false, false);
+        let planned = self.homes.leader_mut(topic).ok_or(MoveRefusal::NotHome)?.planned_move();
+        match planned {
+            Some(known) if known.to == to => {}
+            Some(_) => return Err(MoveRefusal::Moving),
+            None if !is_suited => return Err(MoveRefusal::Unsuited),
+            None => *planned = Some(Move { to, suspended_at: None, is_requested: true }),
+        }
+        self.homes.mark(topic);
+        self.review_homes(now);
+        Ok(())
+    }
+
+    fn has_requested_move(&self, topic: &TopicName) -> bool {
+        let phase = self.homes.get(topic).map(Home::phase);
+        matches!(phase, Some(Phase::Leading(leader)) if leader.has_requested_move())
+    }
+
     /// Begins to move this node's homes, because it is about to stop.
     pub fn leave_homes(&mut self, now: Moment) {
         self.homes.moves_mut().begin_stop(now);
@@ -102,14 +143,14 @@ impl Replicator {
 
     /// Whether a home moves however large its backlog is. One that has filled this disk would fill
     /// the next one too, so a full disk alone is no such reason.
-    fn takes_backlog_along(&self) -> bool {
-        self.is_leaving() || self.takes_no_connections()
+    fn takes_backlog_along(&self, topic: &TopicName) -> bool {
+        self.is_leaving() || self.takes_no_connections() || self.has_requested_move(topic)
     }
 
     /// The nodes to which a home may move now.
     fn destinations(&self, now: Moment, topic: &TopicName) -> Vec<NodeId> {
         let mut nodes = self.possible_homes(now);
-        if !self.takes_backlog_along() {
+        if !self.takes_backlog_along(topic) {
             let unexported = self.homes.get(topic).map_or(0, Home::unexported_bytes);
             nodes.retain(|it| {
                 unexported + self.bytes_lacking(topic, *it, false) <= MOVE_REST_BYTES_MAX
@@ -122,19 +163,25 @@ impl Replicator {
     fn plan_move(&mut self, now: Moment, topic: &TopicName, should_move: bool) -> Option<Move> {
         let nodes = if should_move { self.destinations(now, topic) } else { Vec::new() };
         if let Some(known) = self.homes.leader_mut(topic)?.planned_move().take() {
-            if nodes.contains(&known.to) {
+            // A node that leaves has no time for a long copy, if another one has the messages.
+            let gives_way = known.is_requested && known.suspended_at.is_none() && self.is_leaving();
+            if nodes.contains(&known.to) && !gives_way {
                 return Some(known);
             }
             self.clear_targets(topic);
+            if known.is_requested {
+                return None; // the next review finds any other reason to move
+            }
         }
-        Some(Move { to: self.next_home(topic, &nodes)?, suspended_at: None })
+        Some(Move { to: self.next_home(topic, &nodes)?, suspended_at: None, is_requested: false })
     }
 
     /// Takes the next step of a move. `None`: the home stays.
     pub(super) fn review_move(&mut self, now: Moment, topic: &TopicName) -> Option<Review> {
+        let has_reason = self.is_leaving() || !self.can_serve() || self.has_requested_move(topic);
         // Once the stop has begun, there is no time left to hand the rest over.
-        let moves = (self.is_leaving() || !self.can_serve()) && self.leaving != Leaving::Stops;
-        let exports = self.takes_backlog_along();
+        let moves = has_reason && self.leaving != Leaving::Stops;
+        let exports = self.takes_backlog_along(topic);
         let serving = Review {
             action: PendingAction::Copy { exports, by: None },
             ..Review::waiting(HomeRole::Serves)
