@@ -41,9 +41,20 @@ pub struct Wake {
     is_closed: AtomicBool,
     is_forwarded: AtomicBool,
     is_counted_elsewhere: AtomicBool,
+    is_at_own_gateway: AtomicBool,
+}
+
+/// An id that no other consumer or listener of this process has.
+pub(crate) fn next_consumer_id() -> ConsumerId {
+    static LAST_ID: AtomicU64 = AtomicU64::new(0);
+    ConsumerId(LAST_ID.fetch_add(1, Ordering::Relaxed) + 1)
 }
 
 impl Wake {
+    pub(crate) fn set_at_own_gateway(&self, is_at_own_gateway: bool) {
+        self.is_at_own_gateway.store(is_at_own_gateway, Ordering::Relaxed);
+    }
+
     /// Returns after a call of [`Signal::wake`] or [`Signal::close`] since the last return.
     pub(crate) async fn wait(&self) {
         self.notify.notified().await;
@@ -77,6 +88,10 @@ impl Signal for Wake {
 
     fn is_forwarded(&self) -> bool {
         self.is_forwarded.load(Ordering::Relaxed)
+    }
+
+    fn is_at_own_gateway(&self) -> bool {
+        self.is_at_own_gateway.load(Ordering::Relaxed)
     }
 
     fn is_counted_elsewhere(&self) -> bool {
@@ -120,10 +135,8 @@ pub struct Client {
 impl Client {
     /// A client that has just come.
     pub(crate) fn connected(remote_address: String, settings: ClientSettings) -> Arc<Self> {
-        static LAST_ID: AtomicU64 = AtomicU64::new(0);
-        let id = ConsumerId(LAST_ID.fetch_add(1, Ordering::Relaxed) + 1);
         Arc::new(Self::new(
-            id,
+            next_consumer_id(),
             remote_address,
             grapevine_clock::wall_ns() / 1_000_000_000,
             settings,

@@ -5,7 +5,8 @@
 //! channel's state in the journal, `repair` handles damaged records, `merge` reads several logs by
 //! id, and `order` has what `in_order` adds. `dead_letters` sets messages aside, `isolation` finds
 //! the job that crashes a worker, and `throttling` applies `max_rate` and `max_in_flight`.
-//! `leases` keeps running jobs with their workers during a move.
+//! `leases` keeps running jobs with their workers during a move, and `listening` calls
+//! credits from other nodes.
 //!
 //! Messages in flight live here, and not in the connection. A connection's turn takes one lock
 //! either way. But the channel's table makes `/channel/empty`, timeouts and "client does not own
@@ -15,6 +16,7 @@ mod dead_letters;
 mod delivery;
 mod isolation;
 mod leases;
+mod listening;
 mod logs;
 mod merge;
 mod order;
@@ -392,6 +394,7 @@ impl Channel {
             self.wake_for(ready, wakes);
         }
         self.expire_throttle(now, wakes);
+        self.next_due = self.next_due.min(self.widen_searches(now, wakes));
     }
 
     /// See [`Topic::recall_in_flight`](crate::Topic::recall_in_flight).
@@ -451,23 +454,7 @@ impl Channel {
             count = count.min(self.waiting_for_any());
         }
         self.consumers.wake_for(count, wakes);
-        if self.consumers.has_listeners() && self.consumers.leaves_over(self.waiting_for_any()) {
-            self.consumers.notify_listeners(wakes);
-        }
-    }
-
-    /// See [`Topic::listen`](crate::Topic::listen).
-    pub(crate) fn listen(&mut self, consumer: ConsumerId) -> bool {
-        self.consumers.note_can_listen(consumer);
-        if self.consumers.waits_until_idle(consumer) {
-            return false; // more credit would not help it, and its next answer leads to a pull
-        }
-        let may_deliver = !self.is_stopped() && !self.consumers.is_held(consumer);
-        let has_message = may_deliver && self.consumers.leaves_over(self.waiting_for(consumer));
-        if !has_message {
-            self.consumers.listen(consumer);
-        }
-        has_message
+        self.review_searches(wakes);
     }
 
     pub(crate) fn add_consumer(&mut self, consumer: ConsumerSettings) {
@@ -528,6 +515,7 @@ impl Channel {
             self.next_due = self.consumers.next_lease_deadline();
         }
         self.is_dirty = true;
+        self.consumers.listeners().search(0, wakes);
         self.consumers.forget_in_flight(wakes);
     }
 

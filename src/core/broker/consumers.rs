@@ -7,6 +7,7 @@
 
 mod canaries;
 mod leases;
+mod listening;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::clock::Now;
 use crate::in_flight::{InFlight, InFlightEntry};
+use crate::listeners::Listeners;
 use crate::pending_messages::PendingMessages;
 use crate::steps::step;
 use crate::{ConsumerStats, Rules, Wakes, WorkerState};
@@ -34,7 +36,7 @@ pub(crate) struct Consumers {
     wait_queue: WaitQueue,
     deadlines: Deadlines,
     /// Consumers without credit that get a ready notification once a message is waiting.
-    listeners: BTreeSet<ConsumerId>,
+    listeners: Listeners,
     /// Number of consumers that have ever asked for a ready notification.
     can_listen: usize,
     /// The last hang of each consumer. It may have answered since.
@@ -71,7 +73,7 @@ impl Consumers {
     /// Takes out a consumer that is gone. Returns it, and whether it was woken for a message.
     pub(crate) fn remove(&mut self, id: ConsumerId) -> Option<(Consumer, bool)> {
         let mut consumer = self.consumers.remove(&id)?;
-        self.listeners.remove(&id);
+        self.listeners.remove(id);
         self.hangs.remove(&id);
         self.are_canaries_chosen = false;
         if consumer.rejected > 0 {
@@ -104,7 +106,7 @@ impl Consumers {
             let in_flight_count = in_flight;
             let stats = ConsumerStats {
                 is_held: it.rank == HANGING
-                    || it.leased > 0 && it.credit() == 0
+                    || (it.leased > 0 || it.is_hung) && it.credit() == 0
                     || it.is_isolated && !it.is_idle()
                     || !it.is_canary && !self.canaries.is_empty(),
                 is_counted_elsewhere: it.signal.is_counted_elsewhere(),
@@ -165,10 +167,15 @@ impl Consumers {
 
     /// Gives late consumers their ranks back. Returns whether some were being held.
     pub(crate) fn restore_ranks(&mut self) -> bool {
-        while let Some(id) = self.wait_queue.late.pop() {
-            if let Some(consumer) = self.consumers.get_mut(&id) {
+        for id in std::mem::take(&mut self.wait_queue.late) {
+            let Some(consumer) = self.consumers.get_mut(&id) else { continue };
+            if consumer.is_hung {
+                self.wait_queue.late.push(id);
+                self.wait_queue.put_last(consumer, LATE);
+            } else {
                 self.wait_queue.set_rank(consumer, consumer.locality as Rank);
             }
+            self.renew_listener(id);
         }
         self.held_until.take().is_some()
     }
@@ -206,6 +213,7 @@ impl Consumers {
             let until = consumer.held_until;
             if until <= now {
                 self.wait_queue.set_rank(consumer, LATE);
+                self.renew_listener(id);
             } else {
                 self.held_until = Some(self.held_until.map_or(until, |first| first.min(until)));
             }
@@ -245,37 +253,6 @@ impl Consumers {
             .woken
             .iter()
             .fold(self.wait_queue.credit, |credit, woken| credit + woken.credit)
-    }
-
-    /// Whether some of the `waiting` messages are left over for consumers that were not woken.
-    pub(crate) fn leaves_over(&self, waiting: u64) -> bool {
-        waiting > self.wait_queue.woken.iter().map(|woken| woken.credit).sum()
-    }
-
-    /// Notes that the credit of a consumer may be at another node.
-    pub(crate) fn note_can_listen(&mut self, id: ConsumerId) {
-        if let Some(consumer) = self.consumers.get_mut(&id) {
-            self.can_listen += usize::from(!std::mem::replace(&mut consumer.can_listen, true));
-        }
-    }
-
-    pub(crate) fn listen(&mut self, id: ConsumerId) {
-        if self.consumers.contains_key(&id) {
-            self.listeners.insert(id);
-        }
-    }
-
-    pub(crate) fn has_listeners(&self) -> bool {
-        !self.listeners.is_empty()
-    }
-
-    /// Wakes all listeners, because any one of them may be too busy to respond.
-    pub(crate) fn notify_listeners(&mut self, wakes: &mut Wakes) {
-        let listeners = std::mem::take(&mut self.listeners);
-        let found = listeners.iter().filter_map(|id| self.consumers.get(id));
-        for consumer in found {
-            wakes.push(&consumer.signal);
-        }
     }
 
     /// Wakes waiting consumers for `count` new messages: nearest first, then longest waiting.
@@ -371,6 +348,7 @@ impl Consumers {
         let consumer = self.consumers.get_mut(&id)?;
         consumer.rejected -= 1;
         consumer.answered_at = Some(now.mono);
+        consumer.is_hung = false;
         Some(())
     }
 
@@ -396,6 +374,7 @@ impl Consumers {
         let consumer = self.consumers.get_mut(&id)?;
         consumer.note_answer(in_flight);
         consumer.answered_at = Some(now);
+        consumer.is_hung = false;
         if consumer.rank == HANGING {
             self.wait_queue.set_rank(consumer, LATE);
         }
@@ -455,6 +434,7 @@ impl Consumers {
         now: Now,
         wakes: &mut Wakes,
     ) -> u64 {
+        let shares_places = rules.max_in_flight.is_some() && self.consumers.len() > 1;
         let Some(consumer) = self.consumers.get_mut(&id) else { return 0 };
         self.deadlines.forget(consumer);
         let mut ready = 0;
@@ -470,6 +450,7 @@ impl Consumers {
         }
         if ready > 0 {
             consumer.timed_out_at = Some(now.mono);
+            consumer.is_hung = shares_places && consumer.hangs(now.mono);
             self.are_canaries_chosen = false;
             self.wait_queue.put_last(consumer, consumer.rank.max(LATE));
             // The consumer has credit again, and may be the only one to take these messages.
@@ -537,6 +518,10 @@ pub(crate) struct Consumer {
     answered_at: Option<Moment>,
     /// When it has last let a message time out.
     timed_out_at: Option<Moment>,
+    /// Whether it has hung on places of `max_in_flight`, and has not answered since. It then comes
+    /// after all others, and gets one message at a time.
+    is_hung: bool,
+    seed: u64,
     /// `None` unless a gateway reports it.
     worker_state: Option<WorkerState>,
     is_canary: bool,
@@ -582,6 +567,8 @@ impl Consumer {
             can_listen: false,
             answered_at: None,
             timed_out_at: None,
+            is_hung: false,
+            seed: settings.seed,
             worker_state: None,
             is_canary: false,
             held_until: Moment::default(),
@@ -605,7 +592,8 @@ impl Consumer {
     /// How many more messages the consumer may have in flight.
     pub(crate) fn credit(&self) -> u64 {
         step();
-        self.rdy.saturating_sub(self.unanswered())
+        let most = if self.is_hung { self.rdy.min(1) } else { self.rdy };
+        most.saturating_sub(self.unanswered())
     }
 
     const fn unanswered(&self) -> u64 {
@@ -969,6 +957,10 @@ pub trait Signal: Send + Sync {
     fn is_forwarded(&self) -> bool {
         false
     }
+    /// Whether the consumer is at this node's own gateway, so that its messages need no network.
+    fn is_at_own_gateway(&self) -> bool {
+        false
+    }
     /// Whether the consumer is connected to several nodes through a gateway, and counts at another.
     fn is_counted_elsewhere(&self) -> bool {
         false
@@ -999,6 +991,6 @@ pub struct ConsumerSettings {
     pub sample_rate: u8,
     /// How near it is.
     pub locality: Locality,
-    /// Seed of the sampling draw.
+    /// A random number, for sampling and for its turn among the listeners.
     pub seed: u64,
 }

@@ -138,6 +138,7 @@ fn a_message_that_has_timed_out_waits_for_the_credit_of_a_listener() {
 fn it_goes_back_to_the_hanging_consumer_if_no_listener_comes() {
     let mut bench = Bench::new(true);
     bench.expire(TIMEOUT_MS);
+    assert!(!bench.expire(TIMEOUT_MS + 100)[HANGING]);
     assert_eq!(bench.topic.next_due(), Some(at(TIMEOUT_MS + 500).mono));
     assert!(bench.expire(TIMEOUT_MS + 500)[HANGING]);
     assert_eq!(bench.pull(HANGING, TIMEOUT_MS + 500)[0].1, 2);

@@ -429,3 +429,23 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_worker_that_hangs_gets_only_a_place_that_no_other_worker_wants() {
+    let mut bench = Bench::new(Rules { max_in_flight: Some(4), ..Rules::default() });
+    bench.connect(1, 4);
+    bench.publish(100, 0);
+    assert_eq!(bench.jobs().len(), 4);
+    bench.connect(2, 4);
+    bench.pass(MINUTE);
+    for _ in 0..5 {
+        let jobs = bench.jobs();
+        assert_eq!(Vec::from_iter(jobs.iter().map(|job| job.worker)), [2; 4]);
+        jobs.iter().for_each(|job| bench.finish(job));
+    }
+    bench.jobs();
+    bench.disconnect(2);
+    let only = bench.job();
+    bench.finish(&only);
+    assert_eq!(bench.jobs().len(), 4, "an answer shows that it is well again");
+}

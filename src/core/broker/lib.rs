@@ -68,6 +68,7 @@ mod key_extractor;
 mod key_policy;
 mod key_queues;
 mod limits;
+mod listeners;
 #[cfg(test)]
 mod model_tests;
 mod moves;
@@ -109,6 +110,7 @@ pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
 pub use key_extractor::{Fields, KeyExtractor, Named, Pointer};
 pub use limits::Dropped;
+pub use listeners::Listener;
 pub use notifier::Notifier;
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules, Scope};
 pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};

@@ -36,7 +36,7 @@ impl Notifier {
             self.set_announced(true);
             return Some(Notification::Ready);
         }
-        // All listeners hear of a message, but only one gets it.
+        // Another consumer was quicker.
         if pulled.is_ready && !pulled.has_more && self.owes_message {
             self.set_announced(false);
             return Some(Notification::Idle);

@@ -97,9 +97,15 @@ impl Settings {
 #[derive(Default)]
 pub struct Wakes {
     signals: Vec<Arc<dyn Signal>>,
+    /// Whether a channel needs the topic's timer at once.
+    wants_timer: bool,
 }
 
 impl Wakes {
+    pub(crate) const fn want_timer(&mut self) {
+        self.wants_timer = true;
+    }
+
     pub(crate) fn push(&mut self, signal: &Arc<dyn Signal>) {
         self.signals.push(Arc::clone(signal));
     }

@@ -8,9 +8,13 @@
 //! With fewer credits than nodes, a credit moves to a node that asks. It moves at once from a node
 //! that is known to have no message. A busy node keeps its credit for three visits, which is
 //! 300 ms. Only a message that is under way while its credit is withdrawn can exceed the limit.
+//!
+//! A node that asks again and again doubles its credits each time, at the cost of the idle nodes.
+//! So a single job moves one credit, and a backlog soon has them all.
 
 use std::time::Duration;
 
+use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 
 /// How long an open credit waits for a message while other nodes ask.
@@ -21,6 +25,10 @@ const NOTIFICATION_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// Length of a busy node's turn, in visits, while more nodes have messages than there are credits.
 const VISITS_PER_TURN: u32 = 3;
+
+/// Idle nodes may keep one of so many credits beside a backlog. That saves their next messages a
+/// round trip.
+const CREDITS_PER_UNUSED: usize = 10;
 
 /// Identifies a connection of a consumer. Later connections have greater ids.
 pub type NodeId = u64;
@@ -325,27 +333,46 @@ impl Credits {
         self.give(fair, was_in_vain, now);
     }
 
-    /// Withdraws unused credits. A node keeps its last one, unless another node would stand still.
-    /// Returns whether a node has lost its last one.
+    /// Withdraws unused credits. A node keeps its last one, unless another node needs it. Returns
+    /// whether a node has lost its last one.
     fn take_from_idle(&mut self, now: Moment) -> bool {
-        let is_idle = |node: &&mut Node| node.open() > 0 && node.idle_at <= now;
-        for node in self.nodes.iter_mut().filter(is_idle) {
+        let is_idle = |node: &Node| node.open() > 0 && node.idle_at <= now;
+        let mut unused = 0;
+        for node in self.nodes.iter_mut().filter(|node| is_idle(node)) {
             node.ready = node.in_flight + 1;
+            unused += 1;
         }
-        let stands_still = |it: &Node| it.ready == 0 || now.since(it.active_at) >= self.visit;
-        if self.credits_held() < self.count
-            || !self.nodes.iter().any(|it| it.asks && stands_still(it))
-        {
+        if self.credits_held() < self.count {
             return false;
         }
+
+        let asking = || self.nodes.iter().filter(|it| it.asks);
+        let stands_still =
+            asking().any(|it| it.ready == 0 || now.since(it.active_at) >= self.visit);
         // A node without any credit does not wait until the visit of an empty node is over.
-        let is_urgent = self.nodes.iter().any(|it| it.asks && it.credits_held() == 0);
-        let is_empty = |node: &&mut Node| is_urgent && node.open() > 0 && node.is_known_idle();
+        let is_urgent = asking().any(|it| it.credits_held() == 0);
+        let has_backlog = asking().any(|it| it.terms.rings)
+            && unused * CREDITS_PER_UNUSED > self.count
+            && !mutant!(EmptyNodesKeepCredits);
+        let mut wanted: usize = asking().map(|it| it.credits_held().max(1)).sum();
+
+        // The node that has been quiet for longest is the least likely to miss its credit.
+        let mut givers = Vec::from_iter(self.nodes.iter_mut().filter(|it| it.open() > 0));
+        givers.sort_by_key(|node| node.active_at);
         let mut has_taken = false;
-        for node in self.nodes.iter_mut().filter(|node| is_idle(node) || is_empty(node)) {
-            node.ready = node.in_flight;
-            node.was_busy = false;
-            has_taken = true;
+        for node in givers {
+            let gives = if node.is_known_idle() {
+                wanted > 0 && (is_urgent || is_idle(node) && (stands_still || has_backlog))
+            } else {
+                // Without a credit, it could not show its next message.
+                is_idle(node) && stands_still
+            };
+            if gives {
+                wanted = wanted.saturating_sub(node.open());
+                node.ready = node.in_flight;
+                node.was_busy = false;
+                has_taken = true;
+            }
         }
         has_taken
     }

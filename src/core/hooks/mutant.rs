@@ -343,6 +343,10 @@ mutants! {
     G02 CountsUnseenAttempt Gateways
         "a message that a gateway gives back has used an attempt",
 
+    G03 NotifiesAllListeners Growth "each job calls the credits of all idle workers",
+    G04 AwaitsBusyListener Growth "a job waits for the one worker that has heard of it",
+    G05 EmptyNodesKeepCredits Growth "each empty node keeps a credit, while another has a backlog",
+
     J01 BackoffOnlyAfterRequeue Jobs
         "a message comes again at once after a timeout or a lost connection, despite its backoff",
     J02 RejectedStaysInFlight Jobs

@@ -19,6 +19,8 @@ const BUFFERING_REFUSED: &str = "output buffer timeout";
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Purpose {
     Consume,
+    /// For a client of a node's own port. It must not come before the home's own clients.
+    ConsumeAtHome,
     Publish,
 }
 
@@ -56,7 +58,7 @@ impl Gateway {
             output_buffer_timeout: Some(Duration::ZERO),
             ..grapevine_client::Options::default()
         };
-        if purpose == Purpose::Consume {
+        if purpose != Purpose::Publish {
             options.heartbeat_interval = Some(Duration::ZERO);
             options.sample_rate = u8::try_from(settings.sample_rate).unwrap_or(0);
             options.msg_timeout = client.own_msg_timeout().unwrap_or_default();
@@ -69,14 +71,21 @@ impl Gateway {
         // The client may itself be a leg of a standalone gateway.
         let origin =
             if settings.origin.is_empty() { &client.remote_address } else { &settings.origin };
+        // Its messages pass this gateway, so that is its place unless it names one.
+        let has_place = !settings.topology_zone.is_empty() || !settings.topology_region.is_empty();
+        let (zone, region) = if has_place || purpose != Purpose::Consume {
+            (&settings.topology_zone, &settings.topology_region)
+        } else {
+            (&own.topology_zone, &own.topology_region)
+        };
         let of = OnBehalf {
             origin: origin.clone(),
             secret: secret.to_vec(),
-            topology_zone: settings.topology_zone.clone(),
-            topology_region: settings.topology_region.clone(),
+            topology_zone: zone.clone(),
+            topology_region: region.clone(),
         };
         let mut dialer = Dialer::on_behalf(options, offers_tls.then(|| Arc::clone(&self.tls)), of);
-        if purpose == Purpose::Consume {
+        if purpose != Purpose::Publish {
             dialer = dialer.with_ready_notifications();
         }
         ClientDialer { dialer, has_secret }

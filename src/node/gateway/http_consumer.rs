@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grapevine_broker::{
-    ConsumerSettings, Delivery, DiskReads, Locality, MessageState, PeekLimits, Pull, PullLimits,
-    Pulled, Signal, SubscribeError,
+    ConsumerId, ConsumerSettings, Delivery, DiskReads, Listener, Locality, MessageState,
+    PeekLimits, Pull, PullLimits, Pulled, Signal, SubscribeError,
 };
 use grapevine_executor::HostedTopic as _;
 use grapevine_net::task;
@@ -20,7 +20,7 @@ use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
 
 use super::deliveries::Deliveries;
 use super::receipt::Receipt;
-use crate::client::{Client, Wake};
+use crate::client::{Client, Wake, next_consumer_id};
 use crate::registry::Registry;
 use crate::topic::Topic;
 
@@ -156,6 +156,24 @@ impl Signal for Polling {
 
     fn receipt(&self, id: u64) -> Option<(u32, Duration)> {
         self.deliveries.lock().latest(id)
+    }
+}
+
+/// Removes a listener from its channel when its request ends.
+struct Listening {
+    consumer: Arc<HttpConsumer>,
+    id: ConsumerId,
+}
+
+impl Drop for Listening {
+    fn drop(&mut self) {
+        let consumer = Arc::clone(&self.consumer);
+        let id = self.id;
+        // The topic may be waiting for its disk.
+        task::spawn(async move {
+            consumer.topic.unlocked().await;
+            consumer.topic.stored().lock().stop_listening(&consumer.channel, id);
+        });
     }
 }
 
@@ -307,19 +325,29 @@ impl HttpConsumer {
         })
     }
 
-    /// Returns when a message waits, or the channel is gone. Takes nothing.
-    pub(crate) async fn notified(&self) {
+    /// Returns when a message waits for this request, or the channel is gone. Takes nothing.
+    /// `asker` is the place of another node that has sent the request.
+    pub(crate) async fn notified(self: &Arc<Self>, asker: Option<Locality>) {
+        let wake = Arc::new(Wake::default());
+        wake.set_at_own_gateway(asker.is_none());
+        let signal = Arc::clone(&wake);
+        let id = next_consumer_id();
+        let listener = Listener::new(id, signal, asker.unwrap_or_default(), rand::random());
+        let _listening = Listening { consumer: Arc::clone(self), id };
         loop {
             self.topic.unlocked().await;
-            let ready_notification = self.ready_notification.notified();
+            let channel_changed = self.ready_notification.notified();
             let has_message = self.topic.with_at(self.registry.now(), |core, now, _| {
                 self.need_for(LINGER, now.mono);
-                core.listen(&self.channel, self.client.id)
+                core.listen_as(&self.channel, self.client.id, &listener)
             });
             if has_message || self.client.wake.is_closed() {
                 return;
             }
-            ready_notification.await;
+            tokio::select! {
+                () = channel_changed => {}
+                () = wake.wait() => {}
+            }
         }
     }
 

@@ -153,10 +153,14 @@ impl Legs {
         channel: ChannelName,
     ) -> Self {
         let metrics = &gateway.metrics;
+        let purpose = match reach {
+            Reach::Cluster => Purpose::Consume,
+            Reach::Home => Purpose::ConsumeAtHome,
+        };
         Self {
             reach,
             gateway: Arc::clone(gateway),
-            dialer: gateway.dialer(client, secret, Purpose::Consume),
+            dialer: gateway.dialer(client, secret, purpose),
             nodes: Nodes::new(&[], RETRY_MAX),
             legs: BTreeMap::new(),
             last_id: 0,

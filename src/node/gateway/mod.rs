@@ -24,8 +24,8 @@
 //! topics. If a topic has a home, a node lists only that. A consumer at the node's own port then
 //! gets a leg too (`tcp/session/home.rs`), through a tunnel to the gossip port.
 //!
-//! Credits move only if RDY is below the number of nodes. The broker's `Notifier` then sends
-//! `_ready_` and `_idle_`. The package `grapevine-gateway` has the decisions about credits.
+//! The broker's `Notifier` sends `_ready_` and `_idle_`. The package `grapevine-gateway` has the
+//! decisions about credits.
 
 pub(super) mod answer_times;
 mod deliveries;
@@ -34,6 +34,7 @@ pub(super) mod directory;
 mod down_members;
 mod gossip_addresses;
 pub(super) mod http_consumer;
+pub(super) mod interest;
 pub(super) mod legs;
 pub(super) mod lookups;
 pub(super) mod metrics;
@@ -67,6 +68,7 @@ pub(crate) use self::dialer::{ClientDialer, Purpose};
 use self::directory::{Directory, OWN};
 use self::gossip_addresses::GossipAddresses;
 use self::http_consumer::HttpConsumers;
+use self::interest::Interests;
 use self::metrics::GatewayMetrics;
 use self::reachability::Reachability;
 use self::turns::Turns;
@@ -76,7 +78,7 @@ use super::registry::Registry;
 use super::tcp::session::SessionOptions;
 use super::tcp::transport::Transport;
 use crate::client::Client;
-use crate::handles::{Caller, Handles, OpenHandle};
+use crate::handles::{Caller, Handles, OpenHandle, process_limit};
 use crate::tcp::options::session_options;
 
 /// The longest wait of a take.
@@ -102,6 +104,9 @@ const ANSWER_BYTES_LIMIT_MIN: u64 = 1 << 30;
 /// so that its two tasks seldom have to wake each other.
 const PIPE_BYTES: usize = 256 * 1024;
 
+/// Most idle connections to other nodes, for the requests of HTTP workers.
+const IDLE_CONNECTIONS_MAX: usize = 256;
+
 /// What the clients of a gateway share.
 pub(crate) struct Gateway {
     options: Arc<Options>,
@@ -115,7 +120,10 @@ pub(crate) struct Gateway {
     tls: Arc<ClientConfig>,
     members: Members,
     http: HttpClient,
+    /// The same with connections that are kept.
+    http_of_workers: HttpClient,
     http_consumers: HttpConsumers,
+    interests: Interests,
     turns: Turns,
     /// The members that are down or out of reach.
     down_members: watch::Sender<down_members::Processes>,
@@ -166,7 +174,9 @@ impl Gateway {
         let http = HttpClient::new(limits, Some(Arc::clone(tls)))
             .with_hints(hints.clone())
             .requiring_tls(options.tls_required == TlsRequired::Yes)
-            .among(members.clone());
+            .among(members.clone())
+            .without_redirections();
+        let idle_max = IDLE_CONNECTIONS_MAX.min(process_limit() / 16);
         Arc::new(Self {
             handles,
             options: Arc::clone(options),
@@ -176,7 +186,9 @@ impl Gateway {
             hints,
             tls: Arc::clone(tls),
             members,
-            http: http.without_redirections(),
+            http_of_workers: http.clone().keeping_for_all(idle_max),
+            http,
+            interests: Interests::default(),
             http_consumers: HttpConsumers::default(),
             turns: Turns::default(),
             down_members: watch::Sender::default(),
@@ -208,8 +220,16 @@ impl Gateway {
 
     /// The same in a caller's name. Its secret goes to the members that ask for one.
     pub(crate) fn http_for(&self, secret: Option<&Secret>) -> HttpClient {
-        let credentials = secret.map(|secret| Credentials::new(secret.as_bytes()));
-        credentials.into_iter().fold(self.http.clone(), HttpClient::with_credentials)
+        with_secret(&self.http, secret)
+    }
+
+    /// The same for `/message/*`, where a new connection would cost more than the request.
+    pub(crate) fn http_for_worker(&self, secret: Option<&Secret>) -> HttpClient {
+        with_secret(&self.http_of_workers, secret)
+    }
+
+    pub(crate) const fn interests(&self) -> &Interests {
+        &self.interests
     }
 
     pub(crate) const fn members(&self) -> &Members {
@@ -394,6 +414,11 @@ impl Gateway {
         }
         near
     }
+}
+
+fn with_secret(http: &HttpClient, secret: Option<&Secret>) -> HttpClient {
+    let credentials = secret.map(|secret| Credentials::new(secret.as_bytes()));
+    credentials.into_iter().fold(http.clone(), HttpClient::with_credentials)
 }
 
 /// A connection to a node.

@@ -19,8 +19,8 @@ pub(crate) struct SessionOptions {
     pub(crate) limits: Limits,
     /// What IDENTIFY can negotiate.
     pub(crate) server: ServerSettings,
-    /// The node's zone and region, if topology-aware consumption is on.
-    pub(crate) place: Option<(String, String)>,
+    /// Whether near consumers come first at the node's own port too, and not only behind gateways.
+    pub(crate) is_topology_aware: bool,
     /// The node's certificate, if it has one.
     pub(crate) tls: Option<Arc<ServerTls>>,
     /// Whether only IDENTIFY is allowed before TLS.
@@ -42,7 +42,6 @@ pub(crate) fn session_options(
     auth: Option<Arc<Authenticator>>,
 ) -> Arc<SessionOptions> {
     let is_topology_aware = options.enable_experiment.iter().any(|name| name == TOPOLOGY_AWARE);
-    let place = (options.topology_zone.clone(), options.topology_region.clone());
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let limits = Limits {
         msg_bytes_max: u32::try_from(options.max_msg_size).unwrap_or(u32::MAX),
@@ -68,7 +67,6 @@ pub(crate) fn session_options(
         topology_region: options.topology_region.clone(),
         topology_zone: options.topology_zone.clone(),
     };
-    let place = is_topology_aware.then_some(place);
     let is_tls_required = options.tls_required != TlsRequired::No;
-    Arc::new(SessionOptions { limits, server, place, tls, is_tls_required, auth })
+    Arc::new(SessionOptions { limits, server, is_topology_aware, tls, is_tls_required, auth })
 }

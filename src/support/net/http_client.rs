@@ -91,6 +91,8 @@ pub struct HttpClient {
     tls_need: TlsNeed,
     sends_probes: bool,
     follows_redirections: bool,
+    /// Whether all methods use the kept connections.
+    keeps_for_all: bool,
 }
 
 /// Which requests a client sends only with TLS.
@@ -140,6 +142,7 @@ impl HttpClient {
             tls_need: TlsNeed::ByServer,
             sends_probes: true,
             follows_redirections: true,
+            keeps_for_all: false,
         }
     }
 
@@ -148,6 +151,13 @@ impl HttpClient {
     #[must_use]
     pub fn keeping(self, idle_max: usize) -> Self {
         Self { pool: self.pool.keeping(idle_max), ..self }
+    }
+
+    /// The same for all methods. A POST is still never sent twice, so it fails if the server closes
+    /// its connection at that moment.
+    #[must_use]
+    pub fn keeping_for_all(self, idle_max: usize) -> Self {
+        Self { keeps_for_all: true, ..self.keeping(idle_max) }
     }
 
     /// Makes `https://` possible.
@@ -380,7 +390,7 @@ impl HttpClient {
         let mut request =
             Request::builder().method(method).uri(uri.clone()).header(ACCEPT, ACCEPTED);
         let mut pool = self.pool.clone();
-        if method != Method::GET || !pool.keeps_connections() {
+        if method != Method::GET && !self.keeps_for_all || !pool.keeps_connections() {
             pool = pool.keeping(0);
             request = request.header(CONNECTION, "close");
         }

@@ -45,3 +45,24 @@ fn a_consumer_counts_once_also_after_its_first_node_is_gone() {
     cluster.nodes.remove(first).kill();
     eventually("another node counts it", || counts_once(&cluster.nodes));
 }
+
+#[test]
+fn a_job_goes_to_the_idle_worker_of_its_zone_and_to_another_zone_while_that_is_busy() {
+    let mut cluster = cluster(1, &["-topology-zone=near"]);
+    let mut far = Nsqd::prepare(&[&GATEWAY_PORTS[..], &["-topology-zone=far"]].concat());
+    far.set_seeds(vec![cluster.nodes[0].gossip()]);
+    far.launch();
+    cluster.nodes.push(far);
+    cluster.wait_for_lookup("t", &[1], &[0]);
+    let node = &cluster.nodes[0];
+    let mut far_worker = consumer(&cluster.nodes[1], 1);
+    let mut near_worker = consumer(node, 1);
+    eventually("both have a credit", || {
+        let stats = node.channel_stats("t", "c");
+        stats["clients"][0]["ready_count"] == 1 && stats["clients"][1]["ready_count"] == 1
+    });
+    node.post_ok("/pub?topic=t", b"first");
+    assert_eq!(near_worker.message().2, "first");
+    node.post_ok("/pub?topic=t", b"second");
+    assert_eq!(far_worker.take(), "second");
+}

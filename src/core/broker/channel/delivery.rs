@@ -17,7 +17,7 @@ use crate::key_check::KeyCheck;
 use crate::key_queues::KeyQueues;
 use crate::limits::{Cut, Head};
 use crate::topic_log::TopicLogs;
-use crate::{ConsumerId, Delivery, PullLimits, Pulled, Rules, Wakes};
+use crate::{ConsumerId, Delivery, Locality, PullLimits, Pulled, Rules, Wakes};
 
 /// The bytes that a message counts towards the limit of a pull if it is set aside or stalled.
 const SET_ASIDE_BYTES: usize = 1024;
@@ -109,6 +109,12 @@ impl Channel {
         let is_ready = self.credit_of(&taker) > 0;
         let is_isolated = self.isolates(&taker);
         taker.set_isolated(is_isolated);
+        if is_ready {
+            self.stop_listening(consumer);
+        }
+        if count > 0 && taker.locality() != Locality::Zone {
+            self.consumers.invite_from_zone(now.mono, wakes);
+        }
         let rank = self.consumers.end_pull(taker, count);
         self.review_canaries(wakes);
         result?;
@@ -122,6 +128,7 @@ impl Channel {
             // Nobody has woken the held consumers for the other messages.
             self.wake_for(left, wakes);
         }
+        self.review_searches(wakes);
         Ok(Pulled { count, fresh, has_more, is_ready, is_isolated })
     }
 

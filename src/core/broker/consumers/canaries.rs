@@ -69,7 +69,8 @@ impl Consumers {
         for id in &self.canaries {
             let canary = self.consumers.get_mut(id).filter(|it| it.rank != HANGING);
             let Some(canary) = canary else { continue };
-            let was_listening = self.listeners.remove(id);
+            // The requests of a consumer that polls listen under ids of their own.
+            let was_listening = self.listeners.remove(*id) || canary.polls();
             if matches!(canary.wait_state, WaitState::Waiting { .. }) {
                 self.wait_queue.wake(canary);
                 wakes.push(&canary.signal);
@@ -81,6 +82,6 @@ impl Consumers {
 
     /// Whether a consumer gets its next message only after it has answered all others.
     pub(crate) fn waits_until_idle(&self, id: ConsumerId) -> bool {
-        self.consumers.get(&id).is_some_and(|it| it.is_isolated && !it.is_idle())
+        self.consumers.get(&id).is_some_and(|it| (it.is_isolated || it.is_hung) && !it.is_idle())
     }
 }

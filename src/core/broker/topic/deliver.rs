@@ -5,7 +5,7 @@ use std::io;
 use grapevine_storage::Disk;
 
 use crate::channel::PullSource;
-use crate::{ConsumerId, DiskReads, Now, Topic, Wakes};
+use crate::{ConsumerId, DiskReads, Listener, Now, Topic, Wakes};
 
 /// A message on its way to a consumer.
 #[derive(Clone, Copy, Debug)]
@@ -139,11 +139,24 @@ impl<D: Disk> Topic<D> {
         !delivers || channel.park(consumer)
     }
 
-    /// Requests a ready notification. Returns whether a message is waiting that no woken consumer
-    /// will take. If not, the next such message wakes `consumer`, whether or not it has credit.
+    /// Requests a ready notification. Returns whether a message is waiting for this consumer. If
+    /// not, a later one wakes it when its turn comes, whether or not it has credit.
     pub fn listen(&mut self, channel: &str, consumer: ConsumerId) -> bool {
         self.may_deliver()
             && self.channels.get_mut(channel).is_some_and(|channel| channel.listen(consumer))
+    }
+
+    /// The same for one of the many requests that a `consumer` stands for.
+    pub fn listen_as(&mut self, channel: &str, consumer: ConsumerId, listener: &Listener) -> bool {
+        self.may_deliver()
+            && self.channels.get_mut(channel).is_some_and(|it| it.listen_as(consumer, listener))
+    }
+
+    /// Forgets such a request.
+    pub fn stop_listening(&mut self, channel: &str, listener: ConsumerId) {
+        if let Some(channel) = self.channels.get_mut(channel) {
+            channel.stop_listening(listener);
+        }
     }
 
     /// Wakes others in place of `consumer`, whose client does not read. The connection pulls again,

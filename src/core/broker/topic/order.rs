@@ -123,6 +123,9 @@ impl<D: Disk> Topic<D> {
                 it.wake_for_free_keys(wakes);
             }
         }
+        if std::mem::take(&mut wakes.wants_timer) {
+            self.next_due = grapevine_protocol::Moment::default();
+        }
     }
 
     pub(crate) fn note_free_key(&mut self, channel: &str) {

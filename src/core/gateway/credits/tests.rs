@@ -105,6 +105,26 @@ fn credits_go_where_they_are_used_and_each_node_keeps_one() {
 }
 
 #[test]
+fn a_backlog_takes_the_last_credits_of_idle_nodes() {
+    let mut bench = Bench::new(10, 10, true);
+    bench.nodes[4].waiting = 1 << 20;
+    bench.run(20, 1);
+    assert_eq!(bench.ready()[4], 10);
+    bench.nodes[7].waiting = 1;
+    bench.run(120, 1);
+    assert_eq!(bench.nodes[7].delivered, 1);
+}
+
+#[test]
+fn a_single_job_moves_one_credit() {
+    let mut bench = Bench::new(10, 30, true);
+    let updates = bench.updates;
+    bench.nodes[29].waiting = 1;
+    bench.run(500, 1);
+    assert_eq!((bench.nodes[29].delivered, bench.updates), (1, updates + 2));
+}
+
+#[test]
 fn one_credit_follows_the_notifications_of_fifty_nodes() {
     let mut bench = Bench::new(1, 50, true);
     for id in [31, 7, 49, 7, 0] {

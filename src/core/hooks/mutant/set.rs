@@ -40,6 +40,8 @@ pub enum Set {
     Disks,
     /// Bugs that hurt consumers behind a gateway, found by the scenario `gateways`.
     Gateways,
+    /// Bugs that show with many nodes or workers, found by the scenario `growth`.
+    Growth,
     /// Bugs of backoff, rejections, crashing jobs and rate limits, found by the scenario `jobs`.
     Jobs,
     /// Bugs of spans that outlast a process, found by the scenario `year`.

@@ -93,7 +93,7 @@ impl Caller {
 
     /// Sends a request of this caller to another node, which may `wait` before it answers.
     async fn ask(&self, node: &Node, url: &str, wait: Duration) -> Result<Answer, HttpError> {
-        let http = node.gateway.http_for(self.secret.as_ref());
+        let http = node.gateway.http_for_worker(self.secret.as_ref());
         let answer = http.post(url, &[], Bytes::new());
         let limit = wait + ANSWER_TIME_MAX;
         tokio::time::timeout(limit, answer).await.unwrap_or(Err(HttpError::Timeout(limit)))

@@ -2,7 +2,8 @@
 //!
 //! The nodes are asked one after the other, so that no more is taken than is returned, and each
 //! take begins at the next one. A take that waits only listens for their ready notifications: a
-//! caller that hangs up has taken nothing.
+//! caller that hangs up has taken nothing. Such takes share an `Interest`, and ask only the nodes
+//! that may have a message.
 //!
 //! `Turns` says at which node a take begins, and `AnswerTimes` limits the wait for each node or
 //! lookup.
@@ -19,7 +20,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::IntoResponse;
-use grapevine_broker::SubscribeError;
+use grapevine_broker::{Locality, SubscribeError};
 use grapevine_http::{ApiError, Outcome, Presence, Query, discard, json};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::{ChannelName, TopicName};
@@ -38,6 +39,7 @@ use crate::Node;
 use crate::gateway::answer_times::Pace;
 use crate::gateway::directory::Peer;
 use crate::gateway::http_consumer::HttpConsumer;
+use crate::gateway::interest::Interest;
 use crate::gateway::{NODE_TIMEOUT, WAIT_MAX};
 use crate::http::delay::delay_of;
 use crate::http::publish::EXITING;
@@ -55,6 +57,9 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 /// Until how long after its start a round without messages waits for late nodes.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// A take with a shorter `wait` asks all nodes, because a notification might come too late for it.
+const NOTIFICATION_TIME_MAX: Duration = Duration::from_millis(200);
+
 /// A request, and what it has taken so far.
 struct Take {
     node: Arc<Node>,
@@ -64,6 +69,9 @@ struct Take {
     /// The end of `wait`; `None` for a take that does not wait.
     until: Option<Instant>,
     batch: Batch,
+    interest: Arc<Interest>,
+    /// Whether it waits long enough to leave out the nodes at which `interest` listens.
+    relies_on_interest: bool,
     /// Those of the last round.
     refusals: Vec<Refusal>,
 }
@@ -128,8 +136,11 @@ pub(super) async fn take(
             let http_consumer =
                 take.http_consumer(false).await?.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
             let until = take.until.unwrap_or_else(Instant::now);
+            let zone = query.first("zone").filter(|zone| !zone.is_empty());
+            let is_near = zone == Some(&node.options.topology_zone);
+            let asker = if is_near { Locality::Zone } else { Locality::Global };
             tokio::select! {
-                _ = timeout_at(until, http_consumer.notified()) => {}
+                _ = timeout_at(until, http_consumer.notified(Some(asker))) => {}
                 () = client.gone() => {}
             }
         }
@@ -176,7 +187,20 @@ impl Take {
         });
         let wait = time(query, "wait", WAIT_MAX, "INVALID_ARG_WAIT")?;
         let until = wait.filter(|wait| !wait.is_zero()).map(|wait| Instant::now() + wait);
-        Ok(Self { node, caller, topic, channel, until, batch, refusals: Vec::new() })
+        let interest = node.gateway.interests().of(&topic, &channel, caller.secret.as_ref());
+        let relies_on_interest = wait >= Some(NOTIFICATION_TIME_MAX);
+        let refusals = Vec::new();
+        Ok(Self {
+            node,
+            caller,
+            topic,
+            channel,
+            until,
+            batch,
+            interest,
+            relies_on_interest,
+            refusals,
+        })
     }
 
     /// This node's consumer. `None`: the node lacks the topic, and `creates` is not set.
@@ -250,7 +274,10 @@ impl Take {
         // The own consumer comes first in any case: it makes the channel here, and it may refuse.
         let is_stalled = !peers.is_empty() && self.is_stalled(self.time_limit(&round)).await;
         let own = if is_stalled { None } else { self.http_consumer(peers.is_empty()).await? };
-        let mut sources = Vec::from_iter(peers.iter().cloned().map(Source::Other));
+        self.interest.keep_only(&peers);
+        let asks_all = is_new || !self.relies_on_interest;
+        let asked = peers.iter().filter(|peer| asks_all || !self.interest.listens_at(peer));
+        let mut sources = Vec::from_iter(asked.cloned().map(Source::Other));
         sources.extend(own.map(Source::Own));
         gateway.turns().rotate(&self.topic, &self.channel, &mut sources);
         for source in sources {
@@ -287,7 +314,7 @@ impl Take {
         if !self.batch.wants_more() {
             return;
         }
-        let remote = self.remote(peer);
+        let remote = self.remote(peer.clone());
         let needed = match remote.pace() {
             Pace::Quick => TIMEOUT_MIN,
             Pace::Slow(time_limit) => time_limit,
@@ -304,6 +331,10 @@ impl Take {
             round.time_limit /= 2;
             return;
         };
+        // With a backlog elsewhere no take would ever wait, and each would ask this node in vain.
+        if reply.is_empty() && self.relies_on_interest {
+            self.interest.listen(&peer, remote.notified());
+        }
         self.add(reply);
     }
 
@@ -341,10 +372,12 @@ impl Take {
         let mut listed = self.node.gateway.directory().watch(&self.topic);
         while self.batch.is_empty() {
             listed.mark_unchanged();
-            let mut ready_notifications = self.ready_notifications(until).await?;
+            let mut other_nodes = self.interest.watch();
+            let mut ready_notifications = self.listen().await?;
             let notified = async {
                 tokio::select! {
                     Some(_) = ready_notifications.join_next() => {}
+                    _ = other_nodes.changed() => {}
                     _ = listed.changed() => {}
                 }
             };
@@ -359,23 +392,23 @@ impl Take {
         Ok(())
     }
 
-    /// A task for each node of the topic. It ends when that node may have a message.
-    async fn ready_notifications(&self, until: Instant) -> Result<Tasks<()>, ApiError> {
+    /// Listens at each node of the topic. Returns a task for each that `interest` does not cover,
+    /// which ends when that node may have a message.
+    async fn listen(&self) -> Result<Tasks<()>, ApiError> {
         let mut ready_notifications = Tasks::default();
         if self.is_stalled(TIMEOUT_MIN).await
             && let Some(topic) = self.node.registry.existing_topic(&self.topic)
         {
             ready_notifications.spawn(async move { topic.unlocked().await });
         } else if let Some(http_consumer) = self.http_consumer(false).await? {
-            ready_notifications.spawn(async move { http_consumer.notified().await });
+            ready_notifications.spawn(async move { http_consumer.notified(None).await });
         }
-        let wait = until.saturating_duration_since(Instant::now());
         for peer in self.node.gateway.directory().peers_of(&self.topic) {
             // A node that keeps its messages back would notify again and again.
             if self.refusals.iter().any(|refusal| refusal.node() == peer.http) {
                 ready_notifications.spawn(tokio::time::sleep(SILENT_NODE_PAUSE));
-            } else {
-                ready_notifications.spawn(self.remote(peer).notified(wait));
+            } else if !self.interest.listens_at(&peer) {
+                self.interest.listen(&peer, self.remote(peer.clone()).notified());
             }
         }
         Ok(ready_notifications)

@@ -134,20 +134,25 @@ impl Session {
     pub(super) fn consumer_settings(&self) -> ConsumerSettings {
         // An empty zone matches nothing. Otherwise clients without a zone would count as local.
         let is_here = |ours: &String, theirs: &String| !ours.is_empty() && ours == theirs;
-        let locality = match &self.port.options.place {
-            Some((zone, _)) if is_here(zone, &self.settings.topology_zone) => Locality::Zone,
-            Some((_, region)) if is_here(region, &self.settings.topology_region) => {
-                Locality::Region
-            }
-            Some(_) | None => Locality::Global,
+        let options = &self.port.options;
+        let is_leg = !self.settings.origin.is_empty();
+        let locality = if !options.is_topology_aware && !is_leg {
+            Locality::Global
+        } else if is_here(&options.server.topology_zone, &self.settings.topology_zone) {
+            Locality::Zone
+        } else if is_here(&options.server.topology_region, &self.settings.topology_region) {
+            Locality::Region
+        } else {
+            Locality::Global
         };
+        self.client.wake.set_at_own_gateway(self.port.behind.is_some());
         ConsumerSettings {
             id: self.client.id,
             signal: Arc::clone(&self.client.wake) as Arc<dyn grapevine_broker::Signal>,
             msg_timeout: self.settings.msg_timeout,
             sample_rate: u8::try_from(self.settings.sample_rate).unwrap_or(0),
             locality,
-            seed: self.client.id.0 ^ u64::from_le_bytes(self.client.connect_ts.to_le_bytes()),
+            seed: rand::random(),
         }
     }
 

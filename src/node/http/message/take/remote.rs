@@ -26,6 +26,9 @@ use crate::http::message::{Caller, REQUEUE_PATH, TAKE_PATH, receipt_parameters};
 /// down.
 pub(super) const SILENT_NODE_PAUSE: Duration = Duration::from_secs(1);
 
+/// How long a request listens at another node. A connection that has died silently is replaced then.
+const LISTEN_TIME: Duration = Duration::from_secs(30);
+
 /// A channel at another node, for one caller.
 #[derive(Clone)]
 pub(super) struct RemoteChannel {
@@ -101,15 +104,16 @@ impl RemoteChannel {
         None
     }
 
-    /// Returns when the node may have a message, at the latest soon after `wait`.
-    pub(super) async fn notified(self, wait: Duration) {
-        if !self.listen(wait).await.is_ok_and(|answer| answer.status == 200) {
+    /// Returns when the node may have a message, at the latest soon after [`LISTEN_TIME`].
+    pub(super) async fn notified(self) {
+        if !self.listen(LISTEN_TIME).await.is_ok_and(|answer| answer.status == 200) {
             sleep(SILENT_NODE_PAUSE).await;
         }
     }
 
     async fn listen(&self, wait: Duration) -> Result<Answer, HttpError> {
-        let url = self.url(&format!("scope=bell&wait={}ms", wait.as_millis().max(1)));
+        let zone = grapevine_remote::servers::escaped(&self.node.options.topology_zone);
+        let url = self.url(&format!("scope=bell&wait={}ms&zone={zone}", wait.as_millis().max(1)));
         self.caller.ask(&self.node, &url, wait).await
     }
 
@@ -179,6 +183,11 @@ impl RemoteChannel {
 }
 
 impl Reply {
+    /// Whether the node has had no message, and no objection.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.refusal.is_none()
+    }
+
     pub(super) fn into_result(mut self) -> Result<Vec<TakenMessage>, Refusal> {
         self.refusal.take().map_or_else(|| Ok(std::mem::take(&mut self.messages)), Err)
     }
