@@ -7,6 +7,7 @@
 //! model to its own report.
 
 mod advice;
+mod balance;
 mod channels;
 mod denial;
 mod homes;
@@ -25,6 +26,7 @@ use std::cmp::Reverse;
 
 use serde::Serialize;
 
+pub use self::balance::HomeMove;
 pub use self::channels::{ChannelRow, Selection, channel_rows};
 pub use self::denial::Denial;
 pub use self::homes::TopicHome;
@@ -110,6 +112,7 @@ impl Health {
         troubles.extend(replicas::judge(heard));
         troubles.extend(protection::judge(heard));
         troubles.extend(homes::judge(heard));
+        troubles.extend(balance::judge(heard));
         troubles.extend(queues::judge(heard, clock));
         troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));
         advice::put_network_first(&mut troubles, &nodes);

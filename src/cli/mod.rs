@@ -44,7 +44,10 @@ const TASKS: [(&str, &[&str]); 7] = [
     ("Run servers", &["nsqd", "cluster", "gateway"]),
     ("Publish and consume", &["pub", "sub", "create", "topics", "lookup"]),
     ("Manage queues", &["peek", "dead", "policy", "pause", "resume", "seek", "empty", "delete"]),
-    ("Operate a cluster", &["status", "members", "drain", "backup", "restore", "check", "key"]),
+    (
+        "Operate a cluster",
+        &["status", "members", "drain", "rebalance", "backup", "restore", "check", "key"],
+    ),
     ("Test and measure", &["simulate", "bench"]),
     (
         "Replace NSQ's other programs",

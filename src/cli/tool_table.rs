@@ -10,7 +10,7 @@ use grapevine_tools::command_line::{NoFlags, NsqTool, command_of_nsq, read, star
 use grapevine_tools::plan::ChangeFlags;
 use grapevine_tools::{
     backup, bench, changes, create, dead, key, lookup, members, nsq_stat, nsq_tail, nsq_to_file,
-    nsq_to_http, nsq_to_nsq, peek, policy, publish, status, subscribe, to_nsq, topics,
+    nsq_to_http, nsq_to_nsq, peek, policy, publish, rebalance, status, subscribe, to_nsq, topics,
 };
 
 use super::{check, links, manual, restore, server};
@@ -127,6 +127,9 @@ pub(super) const OWN: &[Tool] = tools! {
     "drain" "grapevine drain [flags] NODE" members::DrainFlags, members::drain,
         "move all messages off a node, so that it can be removed",
         ["grapevine drain -wait n2:4151", "grapevine drain -undo n2:4151"];
+    "rebalance" "grapevine rebalance [flags]" ChangeFlags, rebalance::main,
+        "spread the homes of topics evenly, as after adding nodes",
+        ["grapevine rebalance -dry-run", "grapevine rebalance"];
     "backup" "grapevine backup [flags] [NODE...]" backup::BackupFlags, backup::main,
         "back up all nodes or the named ones while they run, and fetch the archives",
         ["grapevine backup -output=backups/monday -remove"];

@@ -30,6 +30,7 @@ mod policy_matches;
 mod printer;
 pub mod publish;
 mod queue;
+pub mod rebalance;
 mod replicated;
 pub mod status;
 pub mod subscribe;

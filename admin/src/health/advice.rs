@@ -112,6 +112,7 @@ impl Kind {
                 "Give all nodes the same -safety, and restart them one at a time."
             }
             Self::TwoNodes => "Add a third node.",
+            Self::UnevenHomes => "Run `grapevine rebalance`.",
             Self::HeldBack => {
                 "Send that request to the node. If nobody needs the messages, delete their topic \
                  afterwards."

@@ -93,6 +93,7 @@ kinds! {
     Starting "starting" Notice "starting";
     Restart "restart" Notice "restarting";
     Draining "draining" Notice "draining";
+    UnevenHomes "uneven_homes" Notice "uneven homes";
     Paused "paused" Notice "paused";
     Throttled "throttled" Notice "throttled";
     // What a later build reports.

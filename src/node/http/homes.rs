@@ -1,13 +1,17 @@
-//! The homes of this node's topics, as its health report shows them.
+//! The homes of this node's topics, as its health report shows them, and the request to move one.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use axum::extract::State;
 use grapevine_admin::health::{HomeState, Queue};
 use grapevine_gossip::NodeId;
-use grapevine_replication::HomeRole;
+use grapevine_http::{ApiError, Outcome, Query, json};
+use grapevine_replication::{HomeRole, MoveRefusal};
 
+use super::topics::topic_name;
+use crate::Node;
 use crate::registry::Registry;
 use crate::topic::Topic;
 
@@ -47,6 +51,38 @@ impl<'a> NodeNames<'a> {
     fn of_all(&self, nodes: &[NodeId]) -> Vec<String> {
         nodes.iter().map(|&node| self.of(node)).collect()
     }
+}
+
+/// `POST /topic/home?topic=T&node=ID`: begins to move a home from this node to that one. It may be
+/// repeated. Only the new home answers that the topic has `moved`, once it delivers.
+pub(super) async fn move_home(State(node): State<Arc<Node>>, query: Query) -> Outcome {
+    let topic = topic_name(&query)?;
+    let to = super::replicas::node_id(&query)?;
+    let executor = node.registry.executor();
+    let role = executor.home_role(&topic);
+    let is_next_home = to == node.registry.replication().identity().0;
+    let has_claim = if is_next_home { role.is_home() } else { role == HomeRole::Follows(to) };
+    if !has_claim {
+        executor.move_home(&topic, to).map_err(|refusal| match refusal {
+            MoveRefusal::NotHome => ApiError::bad_request("NOT_THE_HOME"),
+            MoveRefusal::Moving => ApiError::unavailable("HOME_IS_MOVING"),
+            MoveRefusal::Unsuited => ApiError::unavailable("NODE_TAKES_NO_HOME"),
+        })?;
+    }
+    Ok(json(&serde_json::json!({ "moved": is_next_home && role == HomeRole::Serves })))
+}
+
+/// The reason of an error of that request.
+pub(super) fn reason(code: &str) -> Option<String> {
+    let reason = match code {
+        "NOT_THE_HOME" => "only the home of a topic can move it; `grapevine status -json` names it",
+        "HOME_IS_MOVING" => "the home is moving to another node already",
+        "NODE_TAKES_NO_HOME" => {
+            "that node is unknown, out of reach, leaving or short of disk space"
+        }
+        _ => return None,
+    };
+    Some(reason.to_owned())
 }
 
 /// The names of those `topics` whose home this node is. They keep their order.

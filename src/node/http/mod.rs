@@ -227,6 +227,7 @@ fn own_routes() -> Routes<Arc<Node>> {
         .post("/cluster/sync", cluster::sync)
         .get("/topic/replicas", replicas::of_topic)
         .post("/topic/replicas", replicas::set_factor)
+        .post("/topic/home", homes::move_home)
         .get("/channel/seek", replay::seek)
         .post("/channel/seek", replay::seek)
         .get("/dead", dead_letters::list::show)

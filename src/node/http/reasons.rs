@@ -43,6 +43,7 @@ impl Reasons for PortReasons {
             Some(options) if matches!(path, "/pub" | "/mpub") => of_publisher(options, code),
             Some(options) if path.starts_with("/config/") => of_config(options, code),
             _ if path.ends_with("/peek") => peek::reason(path, code),
+            _ if path == "/topic/home" => super::homes::reason(code),
             _ if path.starts_with("/dead") => dead_letters::reason(code),
             _ => of_fixed_limit(code),
         };

@@ -172,12 +172,16 @@ impl Servers {
     ) -> Result<(T, Option<Duration>), Unanswered> {
         let answer = self.send(Method::GET, address, path, Bytes::new()).await?;
         let age = answer.headers.get(GOSSIP_AGE).and_then(|age| age.to_str().ok()?.parse().ok());
-        let document = read_go_json(&answer.body).map_err(|error| Unanswered {
-            address: address.to_owned(),
-            reason: format!("{path} has no JSON of an NSQ server: {error}"),
-            status: Some(200),
-        })?;
-        Ok((document, age.map(Duration::from_millis)))
+        Ok((document_in(&answer, address, path)?, age.map(Duration::from_millis)))
+    }
+
+    /// The JSON document with which `address` answers a POST for `path`.
+    pub async fn post_for<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        path: &str,
+    ) -> Result<T, Unanswered> {
+        document_in(&self.send(Method::POST, address, path, Bytes::new()).await?, address, path)
     }
 
     /// The number in the header `name` of the answer at `path`, whatever its status is.
@@ -296,6 +300,18 @@ impl Servers {
 fn shown(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
     text.trim().chars().take(MESSAGE_CHARS_MAX).flat_map(char::escape_debug).collect()
+}
+
+fn document_in<T: DeserializeOwned>(
+    answer: &Answer,
+    address: &str,
+    path: &str,
+) -> Result<T, Unanswered> {
+    read_go_json(&answer.body).map_err(|error| Unanswered {
+        address: address.to_owned(),
+        reason: format!("{path} has no JSON of an NSQ server: {error}"),
+        status: Some(200),
+    })
 }
 
 /// Escapes a text for use as a value in a query.

@@ -3,6 +3,7 @@
 mod consumers;
 mod moves;
 mod publishers;
+mod rebalance;
 mod retention;
 mod retries;
 mod sickness;
@@ -49,13 +50,17 @@ impl Homed {
 
     /// Adds a node, and returns when it forwards to the home.
     fn join(&mut self, flags: &[&str]) {
+        self.join_without_a_message(flags);
+        self.pass_one_through(self.cluster.nodes.len() - 1);
+    }
+
+    fn join_without_a_message(&mut self, flags: &[&str]) {
         let mut node = Nsqd::prepare(&[flags, &[&self.policy_flag]].concat());
         node.set_seeds(vec![self.node(0).gossip()]);
         node.launch();
         self.cluster.nodes.push(node);
         let count = self.cluster.nodes.len();
         self.cluster.wait_until_known(&Vec::from_iter(0..count));
-        self.pass_one_through(count - 1);
     }
 
     /// Returns when new messages get their replicas. A node that has joined gets none at first.
