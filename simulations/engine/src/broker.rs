@@ -369,6 +369,8 @@ fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain) -> Clients
                     (Some(_), true) => NAMED_GATEWAY_RDY,
                     // With RDY 1, a consumer that is behind leaves the other messages queued.
                     (Some(_), false) => 1,
+                    // Many workers with several credits would leave one at each node.
+                    (None, true) if plan.jobs.burst > 0 && consumers > nodes => 1,
                     // One job at a time is the default of all libraries.
                     (None, true) if draw.chance(1, 0.5) => 1,
                     (None, _) => 1 + draw.pick(0, RDY_MAX) as u64,

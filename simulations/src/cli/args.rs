@@ -341,6 +341,8 @@ pub enum SetName {
     Disks,
     /// Bugs that hurt consumers behind a gateway, for the scenario gateways
     Gateways,
+    /// Bugs that show with many nodes or workers, for the scenario growth
+    Growth,
     /// Bugs of backoff, rejections, crashing jobs and delivery limits, for the scenario jobs
     Jobs,
     /// Bugs of spans that outlast a process, for the scenario year

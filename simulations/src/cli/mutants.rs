@@ -77,6 +77,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Settings => &[Set::Settings],
             SetName::Homes => &[Set::Homes],
             SetName::Sick => &[Set::Sick],
+            SetName::Growth => &[Set::Growth],
             SetName::Disks => &[Set::Disks],
             SetName::Gateways => &[Set::Gateways],
             SetName::Jobs => &[Set::Jobs],

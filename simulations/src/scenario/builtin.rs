@@ -63,6 +63,7 @@ builtins! {
     "sick"
     "ordinary-day"
     "gateways"
+    "growth"
     "jobs"
     "year"
     "replays"

@@ -11,7 +11,7 @@ use super::nodes::NodeSet;
 use crate::plan::{BrokerPlan, Deployment, Durability, Everything, NamedTopic, NodeSettings};
 
 /// The keys of the random load, with what takes their place.
-const OF_RANDOM_LOAD: [(&str, &str); 19] = [
+const OF_RANDOM_LOAD: [(&str, &str); 20] = [
     ("everything", "it draws a topic and its policies itself"),
     ("publish", "give each topic a rate"),
     ("channels", "name the channels of each topic"),
@@ -26,6 +26,7 @@ const OF_RANDOM_LOAD: [(&str, &str); 19] = [
     ("procedures", "use [[fault]] for what an operator does"),
     ("week", "use [[fault]] for what an operator does"),
     ("reject", "their consumers reject nothing"),
+    ("burst", "their messages come at a steady rate"),
     ("poison", "their consumers do not crash"),
     ("backoff", "their deliveries are not paced"),
     ("max_rate", "their deliveries are not paced"),

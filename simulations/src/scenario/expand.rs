@@ -390,6 +390,7 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         jobs: crate::plan::JobPlan {
             reject: table.or("reject", 0.0),
             poison: table.or("poison", 0.0),
+            burst: table.count("burst", 0),
             backoff: table.or("backoff", seconds(0)),
             max_rate: table.count("max_rate", 0),
             max_in_flight: table.count("max_in_flight", 0),

@@ -284,6 +284,7 @@ fn each_kind_of_simulation_passes_a_short_run() {
         "settings",
         "ordinary-day",
         "gateways",
+        "growth",
         "jobs",
         "replays",
     ];

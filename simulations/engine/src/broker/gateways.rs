@@ -23,9 +23,26 @@ pub(crate) struct Gateways {
     /// The leg on which each message is unanswered, by message and channel.
     unanswered: BTreeMap<(u64, u32), u32>,
     last_number: u32,
+    /// When each message was published that no worker has had yet, in ns of the run.
+    ready_since: BTreeMap<u64, u64>,
+    notifications: u64,
 }
 
 impl Gateways {
+    pub(crate) fn note_ready(&mut self, messages: &[u64], now: u64) {
+        self.ready_since.extend(messages.iter().map(|&message| (message, now)));
+    }
+
+    pub(crate) fn take_ready_time(&mut self, message: u64) -> Option<u64> {
+        self.ready_since.remove(&message)
+    }
+
+    /// Counts a ready notification. Returns the number of all.
+    pub(crate) const fn count_notification(&mut self) -> u64 {
+        self.notifications += 1;
+        self.notifications
+    }
+
     /// A number for a new session or leg.
     pub(crate) const fn next_number(&mut self) -> u32 {
         self.last_number += 1;

@@ -204,7 +204,7 @@ const DELIVERY_LIMIT_MAX: usize = 1_000_000;
 /// Limits of `broker.week`. A shorter week would be over before its restarts.
 const WEEKS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(7 * 24 * 3600));
 
-fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 28] {
+fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 29] {
     use Amount::{Count, Rate, Share, Span};
     let BrokerPlan { publish, deferred, requeue, timeout, .. } = *broker;
     // Named topics have replication factors of their own.
@@ -217,6 +217,7 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 28] {
         ("broker.reject", Share(broker.jobs.reject)),
         ("broker.poison", Share(broker.jobs.poison)),
         ("broker.backoff", Span(broker.jobs.backoff, DEFERRALS)),
+        ("broker.burst", Count(broker.jobs.burst, CLIENTS_MAX)),
         ("broker.max_rate", Count(broker.jobs.max_rate, DELIVERY_LIMIT_MAX)),
         ("broker.max_in_flight", Count(broker.jobs.max_in_flight, DELIVERY_LIMIT_MAX)),
         ("broker.defer_max", Span(broker.defer_max, DEFERRALS)),

@@ -17,4 +17,7 @@ pub struct JobPlan {
     pub max_rate: usize,
     /// The `max_in_flight` of each channel.
     pub max_in_flight: usize,
+    /// After so many single publishes, as many come at once at one node.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub burst: usize,
 }

@@ -23,6 +23,7 @@ use crate::outcome::Violation;
 use crate::trace::What;
 
 mod creations;
+mod credits;
 mod delivery;
 mod disk_space;
 mod disks;
@@ -244,10 +245,12 @@ impl World<'_> {
             return Ok(());
         }
         let draw = b.rng.draw(&[PUBLISH, u64::from(number)]);
-        let pause = draw.exponential(0, 1.0 / b.plan.publish);
+        let phase = u64::from(number).checked_div(b.plan.jobs.burst as u64);
+        let burst = phase.filter(|phase| phase % 2 == 1).map(|it| b.rng.draw(&[PUBLISH, it, 0]));
+        let pause = if burst.is_some() { 0.0 } else { draw.exponential(0, 1.0 / b.plan.publish) };
         self.broker_after(super::pause(pause), BrokerEvent::Publish { number: number + 1 });
         let topic = b.topic_of_publish(draw);
-        let first = draw.pick(2, self.nodes.len());
+        let first = burst.unwrap_or(draw).pick(2, self.nodes.len());
         let count = self.nodes.len();
         let mut candidates = (0..count).map(|step| (first + step) % count);
         let node = candidates
@@ -296,6 +299,9 @@ impl World<'_> {
         let mut messages = Messages::new(b, local, numbers, deferral.deliver_at);
         self.observe_publish(b, local, &messages.numbers, is_deferred);
         b.counters.published += count;
+        if !is_deferred {
+            self.note_ready_jobs(b, &messages.numbers);
+        }
         if b.is_replicated() {
             self.publish_replicated(b, local, &mut messages, deferral.deliver_at)?;
             return self.check_dropped(b, index, topic);

@@ -46,6 +46,8 @@ pub(crate) struct Session {
     armed: Moment,
     /// Since when the consumer has had credit and no message.
     idle_since: Option<Moment>,
+    /// Since when it has had fewer messages than credits.
+    free_since: Option<Moment>,
 }
 
 impl Session {
@@ -60,6 +62,7 @@ impl Session {
             is_closing: false,
             armed: Moment::MAX,
             idle_since: None,
+            free_since: None,
         }
     }
 
@@ -247,6 +250,8 @@ impl Session {
         self.table.settle(now, &mut |step| steps.push(step));
         let is_idle = self.ready > 0 && !self.is_closing && !self.table.has_any_of(None);
         self.idle_since = is_idle.then(|| self.idle_since.unwrap_or(now));
+        let is_free = (self.table.delivered() as u64) < self.ready && !self.is_closing;
+        self.free_since = is_free.then(|| self.free_since.unwrap_or(now));
     }
 
     /// The next deadline, if it needs a new event.
@@ -261,8 +266,17 @@ impl Session {
 
     /// For how long the consumer has waited in vain for a message of `node`.
     pub(crate) fn idle_time_at(&self, node: usize, now: Moment) -> Duration {
+        self.time_with_leg(self.idle_since, node, now)
+    }
+
+    /// For how long it has had a credit that `node` could have used.
+    pub(crate) fn free_time_at(&self, node: usize, now: Moment) -> Duration {
+        self.time_with_leg(self.free_since, node, now)
+    }
+
+    fn time_with_leg(&self, since: Option<Moment>, node: usize, now: Moment) -> Duration {
         let leg = self.legs.values().find(|leg| leg.node == node);
-        let since = leg.zip(self.idle_since).map(|(leg, since)| since.max(leg.opened_at));
+        let since = leg.zip(since).map(|(leg, since)| since.max(leg.opened_at));
         since.map_or(Duration::ZERO, |since| now.since(since))
     }
 }

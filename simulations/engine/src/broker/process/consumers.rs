@@ -60,12 +60,18 @@ pub(crate) enum Answer {
 
 impl Process {
     /// Adds a consumer to a channel. Returns the number of its connection.
-    pub(crate) fn subscribe(&mut self, topic: u32, channel: u32, rdy: u64) -> Option<u64> {
+    pub(crate) fn subscribe(
+        &mut self,
+        topic: u32,
+        channel: u32,
+        rdy: u64,
+        seed: u64,
+    ) -> Option<u64> {
         self.conns += 1;
         let conn = self.conns;
         let name = names::channel(channel);
         let mut core = self.topics.get(&topic)?.stored.lock();
-        core.subscribe(&name, self.consumer(conn)).ok()?;
+        core.subscribe(&name, ConsumerSettings { seed, ..self.consumer(conn) }).ok()?;
         core.set_ready(&name, ConsumerId(conn), rdy);
         Some(conn)
     }

@@ -398,7 +398,7 @@ impl World<'_> {
 fn drain(process: &mut Process, topic: u32, channel: u32, now: Now) -> std::io::Result<Left> {
     let mut left = Left::default();
     process.expire(now);
-    let Some(conn) = process.subscribe(topic, channel, u64::MAX / 2) else { return Ok(left) };
+    let Some(conn) = process.subscribe(topic, channel, u64::MAX / 2, 0) else { return Ok(left) };
     loop {
         let (got, _) = process.pull(topic, channel, conn, now)?;
         if got.is_empty() && process.park(topic, channel, conn, now) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use grapevine_broker::{Pulled, WorkerState};
 use grapevine_gateway::Step;
+use grapevine_protocol::frame::Notification;
 
 use super::{BrokerEvent, Result};
 use crate::broker::clients::{Conn, Consumer, Reply};
@@ -232,6 +233,7 @@ impl World<'_> {
             self.send_to_gateway(b, number, Frame::Isolation(is_isolated));
         }
         for message in messages {
+            self.check_first_delivery(b, to, message.number)?;
             let before = b.gateways.note_sent(message.number, to.channel, number);
             let before = before.map(|leg| (leg.consumer(), leg.to()));
             // If that leg is still open, the message has timed out there.
@@ -245,6 +247,9 @@ impl World<'_> {
                 self.passes_no_idle_consumer(b, consumer, to, message)?;
             }
             self.send_to_gateway(b, number, Frame::Message(message));
+        }
+        if notification == Some(Notification::Ready) {
+            self.check_notification(b, to.node)?;
         }
         if let Some(notification) = notification {
             self.send_to_gateway(b, number, Frame::Notification(notification));

@@ -28,11 +28,12 @@ enum Operation {
     Empty,
     Delete,
     DeleteAtNode,
+    MoveHome,
 }
 
 /// Each operation with the share of the seeds that have it. One that drops messages excuses their
 /// loss, so most seeds must be without it.
-const OPERATIONS: [(Operation, f64); 9] = [
+const OPERATIONS: [(Operation, f64); 10] = [
     (Operation::ReturnLetters, 1.0),
     (Operation::MakeLetter, 0.5),
     (Operation::Pause, 0.5),
@@ -42,6 +43,7 @@ const OPERATIONS: [(Operation, f64); 9] = [
     (Operation::Empty, 0.1),
     (Operation::Delete, 0.1),
     (Operation::DeleteAtNode, 0.1),
+    (Operation::MoveHome, 0.4),
 ];
 
 impl World<'_> {
@@ -80,6 +82,7 @@ impl World<'_> {
                 let name = if drops { "seek-drop" } else { "seek" };
                 self.ask(b, at, Some(channel), Request::Replay(replay), name)?;
             }
+            Operation::MoveHome => self.move_home(b, at)?,
             Operation::ChangePolicy => self.change_policy(b, at),
             Operation::Empty => {
                 self.note_effect(b, scope, Effect::Drop);
@@ -161,6 +164,22 @@ impl World<'_> {
         }
         self.record_broker(at.node, "set-policy", 0);
         self.on_machine(b, at.node, |it| Executor::new(it).set_policies(text));
+    }
+
+    /// One step of `grapevine rebalance`.
+    fn move_home(&mut self, b: &mut Brokers, to: LocalTopic) -> Result {
+        let topic = names::topic(to.topic);
+        let id = self.nodes[to.node].id;
+        for node in 0..self.nodes.len() {
+            if self.takes_requests(b, node)
+                && self.on_machine(b, node, |it| Executor::new(it).move_home(&topic, id))
+                    == Some(Ok(()))
+            {
+                self.record_broker(node, "move-home", to.node as u64);
+                self.run_replicator(b, node)?;
+            }
+        }
+        Ok(())
     }
 
     /// `grapevine dead return`
