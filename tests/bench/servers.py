@@ -74,12 +74,13 @@ class Http:
     def close(self) -> None:
         self.connection.close()
 
-    def post(self, path: str, body: bytes = b"") -> None:
+    def post(self, path: str, body: bytes = b"") -> bytes:
         self.connection.request("POST", path, body)
         answer = self.connection.getresponse()
         text = answer.read()
         if answer.status != 200:
             raise Failure(f"POST {path}: {answer.status} {text!r}")
+        return text
 
 
 def is_listening(address: str) -> bool:
