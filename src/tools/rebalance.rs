@@ -56,6 +56,8 @@ async fn rebalance(flags: &ChangeFlags, made: &mut Vec<HomeMove>) -> Result<(), 
         return Err(format!("all nodes must be running and in reach. {}", plain(&trouble.text)));
     }
 
+    super::view::note_missing("this leaves out", &health.missing);
+
     let plan = HomeMove::plan(&heard);
     let count = plan.len();
     let verb = if flags.dry_run { "would move" } else { "moved" };

@@ -1,7 +1,7 @@
 //! Workers behind a gateway: where they begin, and how they are counted.
 
 use super::*;
-use crate::support::get;
+use crate::support::{GATEWAY_PORTS, get};
 
 #[test]
 fn workers_that_do_one_job_get_the_jobs_of_all_nodes() {
