@@ -6,7 +6,7 @@
 //! id, and `order` has what `in_order` adds. `dead_letters` sets messages aside, `isolation` finds
 //! the job that crashes a worker, and `throttling` applies `max_rate` and `max_in_flight`.
 //! `leases` keeps running jobs with their workers during a move, and `listening` calls
-//! credits from other nodes.
+//! credits from other nodes. `job_changes` retries and cancels jobs.
 //!
 //! Messages in flight live here, and not in the connection. A connection's turn takes one lock
 //! either way. But the channel's table makes `/channel/empty`, timeouts and "client does not own
@@ -15,6 +15,7 @@
 mod dead_letters;
 mod delivery;
 mod isolation;
+mod job_changes;
 mod leases;
 mod listening;
 mod logs;
@@ -60,6 +61,8 @@ pub(crate) struct Counters {
     /// Deliveries, by [`Locality`](crate::Locality).
     deliveries: [u64; 3],
     pub(crate) dead: u64,
+    /// The dead letters that operators have made.
+    given_up: u64,
     pub(crate) dropped: Dropped,
 }
 
@@ -563,6 +566,7 @@ impl Channel {
             received: self.counters.messages,
             finished: self.counters.finishes,
             dead: self.counters.dead,
+            given_up: self.counters.given_up,
             overflowed: self.counters.dropped.overflow,
             expired: self.counters.dropped.expired,
             retries: self.counters.requeues + self.counters.timeouts,

@@ -23,7 +23,7 @@ pub(crate) struct ChannelCursor {
     pub(crate) deferred_ahead: u64,
     /// Below this position the channel may lack deferred publishes, because it was rewound.
     pub(crate) deferred_from: Position,
-    /// Below this position it lacks none, because a seek had its target there.
+    /// Below this position it lacks none, because it has looked ahead or was rewound to there.
     pub(crate) deferred_until: Position,
     /// Messages below this position are a replay, and do not count towards limits.
     pub(crate) new_from: Position,
@@ -397,10 +397,13 @@ impl Jumps {
     fn insert(&mut self, jump: Jump) {
         let place = self.jumps.partition_point(|it| it.at < jump.at);
         self.messages += jump.to.seq - jump.at;
-        self.jumps.insert(place, jump);
+        match place.checked_sub(1).map(|before| &mut self.jumps[before]) {
+            Some(before) if before.to.seq == jump.at => before.to = jump.to,
+            Some(_) | None => self.jumps.insert(place, jump),
+        }
     }
 
-    fn contains(&self, seq: u64) -> bool {
+    pub(crate) fn contains(&self, seq: u64) -> bool {
         let first = self.jumps.partition_point(|it| it.to.seq <= seq);
         self.jumps.get(first).is_some_and(|jump| jump.at <= seq)
     }

@@ -132,7 +132,8 @@ pub use topic::leases::Moving;
 pub use topic::limits::LimitStats;
 pub use topic::order::{Blocked, OrderLimits};
 pub use topic::peek::{
-    BodyFilter, MessageState, PeekLimits, Search, SearchFilter, Seen, ShownId, Wants,
+    BodyFilter, JobAction, JobChange, JobFilter, LISTED_JOBS_MAX, MessageState, PeekLimits, Search,
+    SearchFilter, Seen, ShownId, Wants,
 };
 pub use topic::recovery::{Missing, missing};
 pub use topic::replication::ChapterUpdates;

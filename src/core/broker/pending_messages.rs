@@ -7,7 +7,7 @@ mod held;
 mod requeued;
 mod turns;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::Moment;
 use grapevine_storage::{LogId, Position};
@@ -241,6 +241,35 @@ impl PendingMessages {
             self.key_queues.iter_mut().flat_map(|key_queues| key_queues.take_all(&is_taken)),
         );
         taken.into_iter().map(|pending| self.left(pending)).collect()
+    }
+
+    /// Takes out the message in `slot`, if it is deferred without a lease, or in a key queue.
+    pub(crate) fn take_at(&mut self, slot: Slot) -> Option<PendingMessage> {
+        let pending = match slot {
+            _ if self.get_mut(slot)?.is_held => return None,
+            Slot::Deferred(due, log_id, seq) => self.deferred.remove((due, log_id, seq))?.0,
+            Slot::Behind(key, id, log_id) => self.key_queues.as_mut()?.take(key, id, log_id)?,
+            Slot::InFlight(_) | Slot::Ready(_) => return None,
+        };
+        Some(self.left(pending))
+    }
+
+    /// Takes out the ready messages with these numbers.
+    pub(crate) fn take_ready_among(&mut self, numbers: &BTreeSet<u64>) -> Vec<PendingMessage> {
+        let mut taken = Vec::new();
+        if numbers.is_empty() {
+            return taken;
+        }
+        self.changes.write_all(); // the others get new numbers
+        let all = Vec::from_iter(self.ready.iter().map(|(number, _)| number));
+        for (number, pending) in all.into_iter().zip(self.ready.take_all()) {
+            if numbers.contains(&number) {
+                taken.push(self.left(pending));
+            } else {
+                self.ready.push(pending);
+            }
+        }
+        taken
     }
 
     /// Makes ready the messages deferred until `now` or before. Returns their number.

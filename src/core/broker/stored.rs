@@ -40,6 +40,9 @@ pub const QUIET_ROUNDS_MAX: u64 = 10;
 /// Number of quiet rounds between two checks for messages and files that are too old.
 pub const EXPIRY_ROUNDS: u64 = 60;
 
+/// The steps of one round that look for deferred publishes. They read 16 MiB.
+const LOOK_AHEAD_STEPS_MAX: usize = 64;
+
 /// Options for a topic's files.
 #[derive(Clone, Debug)]
 pub struct FileOptions {
@@ -623,6 +626,19 @@ impl<D: Disk> StoredTopic<D> {
         if self.lock().takes_first_loss() {
             owner.tell(Notice::LimitReached);
         }
+    }
+
+    /// Looks for deferred publishes that channels lack, and releases the lock between the steps.
+    /// Returns whether it has read any records. The caller must then reschedule the topic's timer.
+    pub fn look_ahead(&self, now: Now) -> bool {
+        if !self.is_touched() && self.quiet_rounds() > 0 {
+            return false;
+        }
+        let steps = (0..LOOK_AHEAD_STEPS_MAX).take_while(|_| self.lock().look_ahead(now)).count();
+        if steps > 0 {
+            self.touch();
+        }
+        steps > 0
     }
 
     /// Moves old unfinished messages to the compacted log. Returns whether there were any.

@@ -26,6 +26,7 @@ pub(crate) mod handover;
 mod home;
 pub(crate) mod leases;
 pub(crate) mod limits;
+mod look_ahead;
 pub(crate) mod order;
 pub(crate) mod peek;
 pub(crate) mod recovery;

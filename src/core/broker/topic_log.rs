@@ -229,12 +229,21 @@ impl<D: Disk> TopicLogs<D> {
         pending: &PendingMessage,
         visit: &mut dyn FnMut(&[u8]),
     ) -> io::Result<bool> {
+        self.body_and_id_of(pending, &mut |body, _| visit(body))
+    }
+
+    /// The same with the message's dedup id.
+    pub(crate) fn body_and_id_of(
+        &mut self,
+        pending: &PendingMessage,
+        visit: &mut impl FnMut(&[u8], Option<u128>),
+    ) -> io::Result<bool> {
         if let Some(body) = &pending.body {
-            visit(body);
+            visit(body, None);
             return Ok(true);
         }
         let Some(log) = self.get_mut(pending.log_id) else { return Ok(false) };
-        log.records.read_one(pending.position, &mut |record| visit(record.body))
+        log.records.read_one(pending.position, &mut |record| visit(record.body, record.keys().id))
     }
 
     /// Reads a pending message, without its delay, so that it can be appended to another log.
@@ -249,7 +258,7 @@ impl<D: Disk> TopicLogs<D> {
             found = Some(StoredMessage { body: body.to_vec().into(), key, ..Default::default() });
         } else if let Some(log) = self.get_mut(pending.log_id) {
             log.records.read_one(pending.position, &mut |record| {
-                found = Some(record.message().moved().into_owned());
+                found = Some(record.message().compacted().into_owned());
             })?;
         }
         let PendingMessage { id, timestamp, .. } = *pending;

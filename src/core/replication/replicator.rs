@@ -13,6 +13,7 @@ mod capacities;
 mod case_tests;
 pub(crate) mod cluster_size;
 pub(crate) mod colocate;
+pub(crate) mod confirmation;
 pub(crate) mod crashes;
 pub(crate) mod damage;
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub struct StoredMessage<'a> {
 }
 
 impl StoredMessage<'_> {
-    /// The message as it is stored a second time, in a compacted log or a dead-letter topic.
+    /// The message as it is stored a second time, as a dead letter or after its return.
     ///
     /// Its dedup id and its origin stay behind. They describe the publish that put it in its old
     /// log, and a dedup id would make the new record a repeat of the old one.
@@ -39,6 +39,12 @@ impl StoredMessage<'_> {
             dedup_id: None,
             ..*self
         }
+    }
+
+    /// The message as a compacted log stores it. It keeps its dedup id, by which its publisher can
+    /// find it. That renews no window, because it keeps its timestamp too.
+    pub fn compacted(&self) -> StoredMessage<'_> {
+        StoredMessage { dedup_id: self.dedup_id, ..self.moved() }
     }
 
     /// The message with its own copy of all bytes.

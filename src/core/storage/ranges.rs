@@ -75,7 +75,8 @@ impl Ranges {
             return;
         }
         let mut all = [&self.ranges[..], &other.ranges].concat();
-        all.sort_unstable();
+        // This sort merges two sorted runs in linear time.
+        all.sort();
         self.ranges.clear();
         for (from, until) in all {
             self.insert(from, until);

@@ -208,6 +208,21 @@ impl WorkerLedger {
         }
     }
 
+    /// Notes that an operator has ended the wait after a failure.
+    pub(crate) fn retried(&mut self, job: (u64, u32), id: u64) {
+        let history = self.jobs.get_mut(&job).and_then(|job| job.histories.get_mut(&id));
+        if let Some(requeue) = history.and_then(|history| history.requeue.as_mut()) {
+            requeue.due = 0;
+        }
+    }
+
+    /// Notes that a node has cancelled a job. W5 holds if it has called its answer complete.
+    pub(crate) fn cancelled(&mut self, job: (u64, u32), id: u64, is_complete: bool) {
+        let job = self.jobs.entry(job).or_default();
+        job.has_ended = true;
+        job.histories.entry(id).or_default().is_finished |= is_complete;
+    }
+
     /// W3: checks a dead letter that `node` has stored, and keeps it for the operator.
     pub(crate) fn died(
         &mut self,

@@ -8,7 +8,7 @@ use grapevine_storage::{LogId, Position, Record};
 
 use super::Channel;
 use crate::Wakes;
-use crate::dead_cause::DeadCause;
+use crate::dead_cause::{DeadCause, DeadReason};
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::topic::dead_letters::{DEAD_LETTERS_MAX, NO_CONSUMER};
 
@@ -146,18 +146,20 @@ impl Channel {
 
     /// Finishes a message that is stored as a dead letter.
     pub(crate) fn finish_dead_letter(&mut self, id: u64) {
-        self.exhausted.remove(&id);
+        let cause = self.exhausted.remove(&id).unwrap_or_default();
         if let Ok(pending) = self.pending.take(id, NO_CONSUMER) {
-            self.count_dead_letter(&pending);
-        } else if let Some(UnreadLetter { message, next, .. }) = self.unread_letters.remove(&id) {
+            self.count_dead_letter(&pending, &cause);
+        } else if let Some(UnreadLetter { message, next, cause }) = self.unread_letters.remove(&id)
+        {
             self.cursors.change(message.log_id, |cursor| cursor.skip_one(message.position, next));
-            self.count_dead_letter(&message);
+            self.count_dead_letter(&message, &cause);
         }
     }
 
-    fn count_dead_letter(&mut self, message: &PendingMessage) {
+    fn count_dead_letter(&mut self, message: &PendingMessage, cause: &DeadCause) {
         self.pending.updates.finish_one(message);
         self.counters.dead += 1;
+        self.counters.given_up += u64::from(cause.reason() == DeadReason::GivenUp);
         self.is_dirty = true;
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_storage::{Disk, Log, LogId, Record};
 
 use super::{Channel, CompactedId};
-use crate::clock::{ClockSteps, Now, Stamp};
+use crate::clock::{ClockSteps, Now};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
 use crate::dead_cause::DeadCause;
@@ -326,7 +326,7 @@ impl Channel {
                 let is_replayed = record.position < first_new;
                 is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
                 if is_over {
-                    cursor.oldest = Some(Head { seq: cursor.next.seq, stamp: Stamp::of(&record) });
+                    cursor.oldest = Some(Head::new(cursor.next.seq, &record));
                     return ControlFlow::Break(());
                 }
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);

@@ -72,6 +72,34 @@ impl Channel {
         self.defer(pending, due);
     }
 
+    /// Takes the deferred publishes of a log up to `until`, which the channel has lacked. Returns
+    /// whether it did.
+    pub(crate) fn add_found_deferred(
+        &mut self,
+        log_id: LogId,
+        found: &[DeferredPublish],
+        until: Position,
+        now: Now,
+    ) -> bool {
+        // One of them may be about to become a dead letter.
+        if !self.unread_letters.is_empty() {
+            return false;
+        }
+        let Some(mut cursor) = self.cursors.take(log_id) else { return false };
+        for publish in found {
+            if cursor.will_read(publish.pending.position.seq) {
+                self.defer_publish(&mut cursor, publish, now);
+            }
+        }
+        cursor.deferred_until = until;
+        if until >= cursor.deferred_from {
+            cursor.deferred_from = Position::default();
+            self.write_whole();
+        }
+        self.cursors.put(log_id, cursor);
+        true
+    }
+
     /// Sets or replaces the cursor of a log.
     pub(crate) fn set_cursor(&mut self, log_id: LogId, cursor: ChannelCursor) {
         self.cursors.take(log_id);

@@ -11,6 +11,13 @@ use crate::policy::{Overflow, Rules};
 pub(crate) struct Head {
     pub(crate) seq: u64,
     pub(crate) stamp: Stamp,
+    pub(crate) is_deferred: bool,
+}
+
+impl Head {
+    pub(crate) const fn new(seq: u64, record: &Record<'_>) -> Self {
+        Self { seq, stamp: Stamp::of(record), is_deferred: record.deliver_at != 0 }
+    }
 }
 
 /// Decides which messages at the head of a queue are dropped.

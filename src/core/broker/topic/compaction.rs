@@ -420,7 +420,7 @@ impl ReadRecords {
             }
             log.read_one(location.position, &mut |record| {
                 let mut batch = Batch::new();
-                batch.push_message(&record.message().moved());
+                batch.push_message(&record.message().compacted());
                 records.push((location, batch));
                 bytes += record.body.len() as u64;
             })?;

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, Log, Position, Record};
 
-use crate::Rate;
 use crate::clock::{Now, Stamp};
+use crate::in_flight::{PendingMessage, Turn};
+use crate::key_queues::KeyQueues;
 use crate::limits::Head;
 use crate::topic::Topic;
 use crate::topic::order::{Blocked, blocked};
+use crate::{Channel, Rate};
 
 /// A snapshot of one queue, which is a channel or the backlog of a topic.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -33,6 +35,8 @@ pub struct Gauge {
     pub finished: u64,
     /// Messages that became dead letters since the start.
     pub dead: u64,
+    /// Those of them that operators have made.
+    pub given_up: u64,
     /// Messages that were dropped since the start, because the queue was full.
     pub overflowed: u64,
     /// Messages that were dropped since the start, because they were too old.
@@ -43,6 +47,8 @@ pub struct Gauge {
     pub is_polled: bool,
     /// When the first waiting message was published, by the present wall clock, in nanoseconds.
     pub oldest: Option<i64>,
+    /// The same for a message that has been due since its publish, if such a one is next.
+    pub oldest_undelayed: Option<i64>,
     /// The id and the attempts of an unfinished message that has been delivered many times.
     pub failing: Option<(u64, u16)>,
     /// Waiting messages that a channel with `in_order` has read and put into key queues.
@@ -85,6 +91,8 @@ impl<D: Disk> Topic<D> {
             if own.oldest.is_none() {
                 let first = first_at(&mut log.records, log.high_watermark, &mut log.oldest);
                 own.oldest = first.map(|stamp| steps.published(stamp, now));
+                let is_deferred = log.oldest.is_some_and(|head| head.is_deferred);
+                own.oldest_undelayed = own.oldest.filter(|_| !is_deferred);
             }
         }
         for channel in self.channels.values_mut() {
@@ -93,6 +101,7 @@ impl<D: Disk> Topic<D> {
         let channels = self.channels.iter_mut().map(|(name, channel)| Gauge {
             channel: Some(name.clone()),
             oldest: channel.first_waiting(&mut self.logs).map(|it| steps.published(it, now)),
+            oldest_undelayed: first_undelayed(channel).map(|it| steps.published(it, now)),
             is_full: self.limits.refuses(channel.rules(), channel.limited()),
             blocked: blocked(channel, &mut self.logs, self.keys.extractor().map(Arc::as_ref)),
             reads_no_further: channel.reads_no_further(),
@@ -102,6 +111,17 @@ impl<D: Disk> Topic<D> {
         });
         std::iter::once(own).chain(channels).collect()
     }
+}
+
+/// The oldest next message of a channel that was neither deferred, requeued nor replayed. It uses
+/// the records that [`Channel::first_waiting`] has read.
+fn first_undelayed(channel: &Channel) -> Option<Stamp> {
+    let cursor = channel.cursors().first_unread().and_then(|id| channel.cursors().get(id));
+    let cursor = cursor.filter(|it| it.depth() > 0 && !it.is_replaying());
+    let unread = cursor.and_then(|it| it.oldest).filter(|head| !head.is_deferred);
+    let queued = channel.pending().key_queues().and_then(KeyQueues::oldest);
+    let queued = queued.filter(|pending| pending.turn == Turn::Fresh);
+    queued.map(PendingMessage::stamp).or(unread.map(|head| head.stamp))
 }
 
 /// The id and timestamp of the record at `position`. `known` caches them for as long as the queue
@@ -115,7 +135,7 @@ pub(crate) fn first_at<D: Disk>(
     if known.is_none_or(|head| head.seq != position.seq) {
         *known = None;
         let _ = log.read(position, u64::MAX, &mut |record: Record<'_>| {
-            *known = Some(Head { seq: position.seq, stamp: Stamp::of(&record) });
+            *known = Some(Head::new(position.seq, &record));
             ControlFlow::Break(())
         });
     }

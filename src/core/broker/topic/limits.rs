@@ -14,7 +14,6 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, Disk, LogId, Record};
 
 use super::gathered::{has_gathered, size_in_channel};
-use crate::clock::Stamp;
 use crate::limits::{Cut, Dropped, Head, Waiting};
 use crate::policy::Policies;
 use crate::{KeyExtractor, Now, PublishError, Topic};
@@ -221,7 +220,7 @@ impl<D: Disk> Topic<D> {
         log.records.read_gapless(from, log.records.end().seq, &mut |record: Record<'_>| {
             cut.pass_lost(to, record.position);
             if *bytes_left == 0 || !cut.takes(&record) {
-                log.oldest = Some(Head { seq: to.seq, stamp: Stamp::of(&record) });
+                log.oldest = Some(Head::new(to.seq, &record));
                 return ControlFlow::Break(());
             }
             *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);

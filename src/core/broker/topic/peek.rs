@@ -1,5 +1,7 @@
 //! Peeking at the messages of a topic or a channel without consuming them.
 
+mod job_change;
+mod job_filter;
 mod matches;
 mod search;
 mod span;
@@ -9,6 +11,8 @@ use std::ops::ControlFlow;
 
 use grapevine_storage::{Disk, Log, Record};
 
+pub use self::job_change::{JobAction, JobChange, LISTED_JOBS_MAX};
+pub use self::job_filter::JobFilter;
 pub use self::matches::{BodyFilter, SearchFilter};
 pub use self::search::Search;
 use crate::ConsumerId;

@@ -57,6 +57,7 @@ impl Process {
     /// `is_disk_full`: it removes all finished messages, even retained ones.
     pub(crate) fn round(&mut self, topic: u32, is_disk_full: bool, now: Now) -> Option<bool> {
         let hosted = self.topics.get_mut(&topic)?;
+        hosted.stored.look_ahead(now);
         hosted.is_saved = hosted.stored.round(is_disk_full, now, &NoLog)?;
         Some(hosted.is_saved)
     }

@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::{MessageState, PeekLimits, Seen};
+use grapevine_storage::Position;
+
+use super::{JobFilter, MessageState, PeekLimits, Seen};
+use crate::pending_messages::Slot;
+use crate::topic_log::Location;
 
 /// Selects messages by their bodies.
 pub type BodyFilter = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
@@ -26,6 +30,26 @@ impl fmt::Debug for SearchFilter {
     }
 }
 
+/// Where a channel had a message when the search noted it.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Place {
+    Pending(Slot),
+    /// The record after it begins at `next`.
+    Unread {
+        next: Position,
+        is_deferred: bool,
+    },
+}
+
+/// A message without its body.
+#[derive(Debug)]
+pub(super) struct Match {
+    pub(super) state: MessageState,
+    pub(super) seen: Seen,
+    pub(super) location: Location,
+    pub(super) place: Place,
+}
+
 #[derive(Debug)]
 pub(super) struct Matches {
     filter: SearchFilter,
@@ -33,11 +57,27 @@ pub(super) struct Matches {
     /// The channels of a topic have the same messages, and each is shown once.
     ids: BTreeSet<u64>,
     offered: u64,
+    /// For a change of jobs: which ones, and those that it has yet to take.
+    jobs: Option<(JobFilter, Vec<Match>)>,
 }
 
 impl Matches {
     pub(super) fn new(filter: SearchFilter) -> Self {
-        Self { filter, by_state: Default::default(), ids: BTreeSet::new(), offered: 0 }
+        Self { filter, by_state: Default::default(), ids: BTreeSet::new(), offered: 0, jobs: None }
+    }
+
+    /// Hands out all messages that `filter` selects, and keeps none.
+    pub(super) fn select_jobs(&mut self, filter: JobFilter) {
+        self.jobs = Some((filter, Vec::new()));
+    }
+
+    pub(super) fn take_jobs(&mut self) -> Vec<Match> {
+        self.jobs.as_mut().map(|(_, found)| std::mem::take(found)).unwrap_or_default()
+    }
+
+    /// Whether the records of pending messages must be read.
+    pub(super) fn need_records(&self) -> bool {
+        self.jobs.as_ref().is_none_or(|(filter, _)| filter.needs_records())
     }
 
     /// The number of messages that were looked at.
@@ -63,10 +103,11 @@ impl Matches {
         self.filter.id.is_none_or(|wanted| wanted == id)
             && self.missing(state) > 0
             && !self.ids.contains(&id)
+            && self.jobs.as_ref().is_none_or(|(filter, _)| filter.allows_id(id))
     }
 
-    pub(super) const fn depend_on_bodies(&self) -> bool {
-        self.filter.body.is_some()
+    pub(super) const fn may_need_all(&self) -> bool {
+        self.filter.body.is_some() || self.jobs.is_some()
     }
 
     /// Whether any messages will do, and some are found.
@@ -76,14 +117,21 @@ impl Matches {
     }
 
     /// Keeps a message if it is wanted. Returns whether it is.
-    pub(super) fn offer(&mut self, state: MessageState, seen: Seen, body: &[u8]) -> bool {
+    pub(super) fn offer(&mut self, found: Match, body: &[u8], dedup_id: Option<u128>) -> bool {
         self.offered += 1;
-        let is_wanted =
-            self.may_want(state, seen.id) && self.filter.body.as_ref().is_none_or(|it| it(body));
-        if is_wanted {
-            self.ids.insert(seen.id);
-            self.by_state[state as usize].push(seen.with_body(body, self.filter.limits));
+        let is_wanted = self.may_want(found.state, found.seen.id)
+            && self.filter.body.as_ref().is_none_or(|wants| wants(body))
+            && self.jobs.as_ref().is_none_or(|(filter, _)| filter.allows_record(body, dedup_id));
+        if !is_wanted {
+            return false;
         }
-        is_wanted
+        if let Some((_, jobs)) = &mut self.jobs {
+            jobs.push(found);
+        } else {
+            self.ids.insert(found.seen.id);
+            let seen = found.seen.with_body(body, self.filter.limits);
+            self.by_state[found.state as usize].push(seen);
+        }
+        true
     }
 }

@@ -10,10 +10,11 @@ use std::io;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, LogId, Position};
 
-use super::matches::{Matches, SearchFilter};
+use super::matches::{Match, Matches, Place, SearchFilter};
 use super::span::{STEP_BYTES_MAX, Span};
 use super::{
-    MessageState, PENDING_READ_BYTES, PeekLimits, Seen, ShownId, due_and_consumer, state_of,
+    JobFilter, MessageState, PENDING_READ_BYTES, PeekLimits, Seen, ShownId, due_and_consumer,
+    state_of,
 };
 use crate::ConsumerId;
 use crate::clock::Now;
@@ -39,7 +40,7 @@ enum Source {
 #[derive(Debug)]
 struct Candidate {
     pending: PendingMessage,
-    state: MessageState,
+    slot: Slot,
     due: i64,
     consumer: Option<ConsumerId>,
 }
@@ -74,6 +75,7 @@ pub struct Search {
     /// The place of the last match that its channel had not read.
     unread: Option<(LogId, Position)>,
     total: u64,
+    is_in_backlog: bool,
 }
 
 impl Search {
@@ -90,6 +92,7 @@ impl Search {
             logs: BTreeMap::new(),
             unread: None,
             total: 0,
+            is_in_backlog: false,
         }
     }
 
@@ -97,6 +100,24 @@ impl Search {
     pub fn for_id(channel: ChannelName, id: u64) -> Self {
         let limits = PeekLimits { messages_max: 1, body_bytes_max: 0 };
         Self::new(vec![channel], SearchFilter { state: None, id: Some(id), body: None, limits })
+    }
+
+    /// A search without a limit. Call [`take_matches`](Self::take_matches) after each step.
+    pub(super) fn for_jobs(channel: ChannelName, filter: JobFilter) -> Self {
+        let limits = PeekLimits { messages_max: usize::MAX, body_bytes_max: 0 };
+        let any = SearchFilter { state: None, id: None, body: None, limits };
+        let mut search = Self::new(vec![channel], any);
+        search.matches.select_jobs(filter);
+        search
+    }
+
+    pub(super) fn take_matches(&mut self) -> Vec<Match> {
+        self.matches.take_jobs()
+    }
+
+    /// Whether it has got to the messages that the topic holds back.
+    pub(super) const fn is_in_backlog(&self) -> bool {
+        self.is_in_backlog
     }
 
     /// Also searches the messages that the topic holds back.
@@ -185,6 +206,7 @@ impl Search {
                 self.begin_noting(channel.pending(), name, missed, now);
             }
             Source::Backlog(shown_id) => {
+                self.is_in_backlog = true;
                 for log_id in topic.logs.with_backlog() {
                     if let Some(log) = topic.logs.get(log_id) {
                         self.spans.push_back(Span::of_backlog(log_id, log, shown_id));
@@ -230,7 +252,7 @@ impl Search {
 
     fn has_enough(&self, noting: &Noting, state: MessageState) -> bool {
         let missing = self.matches.missing(state);
-        missing == 0 || !self.matches.depend_on_bodies() && noting.counts[state as usize] >= missing
+        missing == 0 || !self.matches.may_need_all() && noting.counts[state as usize] >= missing
     }
 
     fn note(
@@ -247,7 +269,7 @@ impl Search {
             noting.counts[state as usize] += 1;
             self.total += 1;
             let (due, consumer) = due_and_consumer(all, slot, now);
-            self.candidates.push_back(Candidate { pending: pending.clone(), state, due, consumer });
+            self.candidates.push_back(Candidate { pending: pending.clone(), slot, due, consumer });
         }
     }
 
@@ -258,7 +280,7 @@ impl Search {
         only: BTreeSet<u64>,
         now: Now,
     ) {
-        if self.matches.depend_on_bodies() && only.is_empty() {
+        if self.matches.may_need_all() && only.is_empty() {
             // Growing would copy the list under the topic's lock.
             self.candidates.reserve(all.len());
         }
@@ -271,21 +293,28 @@ impl Search {
         let mut bytes = 0;
         while bytes < STEP_BYTES_MAX {
             let Some(candidate) = self.candidates.pop_front() else { break };
-            let Candidate { pending, state, due, consumer } = candidate;
+            let Candidate { pending, slot, due, consumer } = candidate;
+            let state = state_of(slot, &pending);
             bytes += size_of::<Candidate>();
             if !self.matches.may_want(state, pending.id) {
                 continue;
             }
             bytes += PENDING_READ_BYTES;
-            let mut is_read = false;
-            if pending.body.is_some() || self.is_same_log(topic, pending.log_id) {
-                is_read = topic.logs.body_of(&pending, &mut |body| {
-                    bytes += body.len();
-                    let seen = Seen::of(pending.id, pending.timestamp);
-                    let seen = Seen { attempts: pending.attempts, due, consumer, ..seen };
-                    self.matches.offer(state, seen, body);
-                })?;
+            let is_there = pending.body.is_some() || self.is_same_log(topic, pending.log_id);
+            let needs_record = self.matches.need_records();
+            let mut offer = |body: &[u8], dedup_id| {
+                bytes += body.len();
+                let seen = Seen::of(pending.id, pending.timestamp);
+                let seen = Seen { attempts: pending.attempts, due, consumer, ..seen };
+                let place = Place::Pending(slot);
+                let found = Match { state, seen, location: pending.location(), place };
+                self.matches.offer(found, body, dedup_id);
+            };
+            if is_there && !needs_record {
+                offer(&[], None);
+                continue;
             }
+            let is_read = is_there && topic.logs.body_and_id_of(&pending, &mut offer)?;
             if !is_read {
                 self.missed.insert(pending.id);
             }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use grapevine_storage::{Disk, Log, LogId, Position, Ranges, Record};
 
-use super::matches::Matches;
+use super::matches::{Match, Matches, Place};
 use super::{MessageState, READ_BYTES_MAX, Seen, ShownId};
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
-use crate::topic_log::TopicLog;
+use crate::topic_log::{Location, TopicLog};
 
 /// The most bytes that a search reads while it holds the topic's lock, plus one record.
 pub(super) const STEP_BYTES_MAX: usize = 256 << 10;
@@ -96,7 +96,11 @@ impl Span {
         let after = log.read(self.next, self.until, &mut |record: Record<'_>| {
             bytes += (record.next.offset - record.position.offset) as usize;
             if let Some((state, seen)) = self.message_of(&record, now) {
-                let is_wanted = matches.offer(state, seen, record.body);
+                let location = Location { log_id: self.log_id, position: record.position };
+                let place =
+                    Place::Unread { next: record.next, is_deferred: record.deliver_at != 0 };
+                let message = Match { state, seen, location, place };
+                let is_wanted = matches.offer(message, record.body, record.keys().id);
                 if is_wanted {
                     found = Some(record.position);
                 }

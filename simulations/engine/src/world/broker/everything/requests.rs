@@ -1,11 +1,13 @@
 //! An operator who asks for all that the manual offers for a queue.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use grapevine_broker::{MessageState, PeekLimits};
+use grapevine_broker::{JobAction, JobChange, JobFilter, MessageState, PeekLimits};
 use grapevine_executor::{Executor, Host as _, Request};
 use grapevine_replication::{PolicyText, Replay};
 
+use crate::broker::policies::number;
 use crate::broker::workers::Effect;
 use crate::broker::{Brokers, LocalTopic, names};
 use crate::rng::Draw;
@@ -18,6 +20,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Share of the pauses, emptyings and deletions that are about the whole topic.
 const TOPIC_SHARE: f64 = 0.3;
 
+/// A retry or a cancellation is for one of so many customers.
+const CUSTOMERS: usize = 3;
+
 #[derive(Clone, Copy)]
 enum Operation {
     ReturnLetters,
@@ -29,11 +34,12 @@ enum Operation {
     Delete,
     DeleteAtNode,
     MoveHome,
+    ChangeJobs(JobAction),
 }
 
 /// Each operation with the share of the seeds that have it. One that drops messages excuses their
 /// loss, so most seeds must be without it.
-const OPERATIONS: [(Operation, f64); 10] = [
+const OPERATIONS: [(Operation, f64); 12] = [
     (Operation::ReturnLetters, 1.0),
     (Operation::MakeLetter, 0.5),
     (Operation::Pause, 0.5),
@@ -44,6 +50,8 @@ const OPERATIONS: [(Operation, f64); 10] = [
     (Operation::Delete, 0.1),
     (Operation::DeleteAtNode, 0.1),
     (Operation::MoveHome, 0.4),
+    (Operation::ChangeJobs(JobAction::Retry), 0.4),
+    (Operation::ChangeJobs(JobAction::Cancel), 0.5),
 ];
 
 impl World<'_> {
@@ -83,6 +91,7 @@ impl World<'_> {
                 self.ask(b, at, Some(channel), Request::Replay(replay), name)?;
             }
             Operation::MoveHome => self.move_home(b, at)?,
+            Operation::ChangeJobs(action) => self.change_jobs(b, at, channel, action, draw)?,
             Operation::ChangePolicy => self.change_policy(b, at),
             Operation::Empty => {
                 self.note_effect(b, scope, Effect::Drop);
@@ -201,6 +210,60 @@ impl World<'_> {
         }
     }
 
+    /// `grapevine retry` or `grapevine cancel`, at each node that takes requests.
+    fn change_jobs(
+        &mut self,
+        b: &mut Brokers,
+        at: LocalTopic,
+        channel: u32,
+        action: JobAction,
+        draw: Draw,
+    ) -> Result {
+        let name = names::channel(channel);
+        let customer = draw.pick(6, CUSTOMERS) as u64;
+        for node in Vec::from_iter((0..self.nodes.len()).filter(|it| self.takes_requests(b, *it))) {
+            let is_meant =
+                move |body: &[u8]| number(body).is_some_and(|it| it % CUSTOMERS as u64 == customer);
+            let filter = JobFilter::new(BTreeSet::new(), Some(Box::new(is_meant)));
+            let mut change = JobChange::new(name.clone(), action, filter, false);
+            let before = self.on_topic(b, node, at.topic, |machine, topic| {
+                Executor::new(machine).change(topic, |core, now, wakes| {
+                    let limits =
+                        PeekLimits { messages_max: usize::MAX, body_bytes_max: usize::MAX };
+                    let peek = |state| core.peek(&name, state, limits, now).ok().flatten();
+                    let before = [MessageState::Waiting, MessageState::Deferred].map(peek);
+                    while !change.is_over() && change.step(core, now, wakes).is_ok() {}
+                    Vec::from_iter(before.into_iter().flatten().flatten())
+                })
+            });
+            self.record_broker(node, action.name(), channel.into());
+
+            let topic = names::topic(at.topic);
+            let is_complete = self.on_machine(b, node, |machine| {
+                let mut replicator = machine.replicator();
+                replicator.confirm_progress(machine.now().mono, &topic);
+                replicator.primaries_of(&topic).is_some() && !change.has_met_export()
+            });
+            let Some(workers) = &mut b.workers else { break };
+            let changed = change.listed().iter().filter(|(it, _)| *it != MessageState::InFlight);
+            let changed = BTreeSet::from_iter(changed.map(|(_, seen)| seen.id));
+            for seen in before.into_iter().flatten().filter(|it| changed.contains(&it.id)) {
+                let Some(job) = number(&seen.body).zip(Some(channel)) else { continue };
+                match action {
+                    JobAction::Retry => workers.retried(job, seen.id),
+                    JobAction::Cancel => {
+                        workers.cancelled(job, seen.id, is_complete == Some(true));
+                        b.home_ledger.finished(job.0, channel);
+                        b.replica_ledger.finished(node, job.0, channel);
+                        b.observer.finished(job.0, channel, self.now);
+                    }
+                }
+            }
+            self.run_replicator(b, node)?;
+        }
+        Ok(())
+    }
+
     /// `grapevine peek` and `grapevine dead make`, for a job that is deferred or running.
     fn make_letter(&mut self, b: &mut Brokers, at: LocalTopic, channel: u32, draw: Draw) {
         let name = names::channel(channel);
@@ -210,7 +273,7 @@ impl World<'_> {
             Executor::new(machine).change(topic, |core, now, wakes| {
                 let limits = PeekLimits { messages_max: 1, body_bytes_max: 0 };
                 for job in core.peek(&name, state, limits, now).ok().flatten().unwrap_or_default() {
-                    core.give_up(&name, job.id, "cancelled", wakes);
+                    core.give_up(&name, job.id, "stuck", wakes);
                 }
             });
         });
