@@ -6,8 +6,8 @@ groups:
     rules:
       - alert: GrapevineSplit
         expr: |
-          max by (job, cluster) (grapevine_gossip_view_hash{of="members"})
-            != min by (job, cluster) (grapevine_gossip_view_hash{of="members"})
+          max by (job, namespace, cluster) (grapevine_gossip_view_hash{of="members"})
+            != min by (job, namespace, cluster) (grapevine_gossip_view_hash{of="members"})
         for: 1m
         labels:
           severity: critical
@@ -19,9 +19,9 @@ groups:
 
       - alert: GrapevineTopicsDisagree
         expr: |
-          max by (job, cluster) (grapevine_gossip_view_hash{of="topics"})
-            != min by (job, cluster) (grapevine_gossip_view_hash{of="topics"})
-            and min by (job, cluster) (changes(grapevine_gossip_view_hash{of="topics"}[10m])) == 0
+          max by (job, namespace, cluster) (grapevine_gossip_view_hash{of="topics"})
+            != min by (job, namespace, cluster) (grapevine_gossip_view_hash{of="topics"})
+            and min by (job, namespace, cluster) (changes(grapevine_gossip_view_hash{of="topics"}[10m])) == 0
         for: 10m
         labels:
           severity: warning
@@ -32,7 +32,7 @@ groups:
             a high grapevine_gossip_age_seconds. The admin of any node shows which node is behind.
 
       - alert: GrapevineMemberDown
-        expr: max by (job) (grapevine_troubles{kind="down"})
+        expr: max by (job, namespace) (grapevine_troubles{kind="down"})
         for: 5m
         labels:
           severity: warning
@@ -43,7 +43,7 @@ groups:
             `grapevine status` names them, and `grapevine members forget` removes one that will not return.
 
       - alert: GrapevineNodeMissing
-        expr: max by (job) (grapevine_troubles{kind="missing"})
+        expr: max by (job, namespace) (grapevine_troubles{kind="missing"})
         for: 15m
         labels:
           severity: warning
@@ -53,7 +53,7 @@ groups:
             `grapevine status` names them. Start them, or remove them with `grapevine members forget`.
 
       - alert: GrapevineStoppedWithMessages
-        expr: max by (job) (grapevine_troubles{kind="stopped"})
+        expr: max by (job, namespace) (grapevine_troubles{kind="stopped"})
         for: 5m
         labels:
           severity: critical
@@ -76,8 +76,8 @@ groups:
 
       - alert: GrapevineAllGone
         expr: |
-          count by (job) (last_over_time(grapevine_gossip_members[1h]))
-            unless count by (job) (grapevine_gossip_members)
+          count by (job, namespace) (last_over_time(grapevine_gossip_members[1h]))
+            unless count by (job, namespace) (grapevine_gossip_members)
         for: 2m
         labels:
           severity: critical
@@ -88,8 +88,8 @@ groups:
       - alert: GrapevineKeepsRestarting
         expr: |
           grapevine_troubles{kind="crashes"}
-            or on (job, instance) (
-              changes(process_start_time_seconds[15m]) > 3 and on (job, instance) grapevine_gossip_members
+            or on (job, namespace, instance) (
+              changes(process_start_time_seconds[15m]) > 3 and on (job, namespace, instance) grapevine_gossip_members
             )
         labels:
           severity: warning
@@ -99,7 +99,7 @@ groups:
 
       - alert: GrapevineMemberFlaps
         expr: |
-          max by (job, member, address) (
+          max by (job, namespace, member, address) (
             increase(grapevine_gossip_member_downs_total{member!="other"}[15m])
           ) > 2
         labels:
@@ -122,7 +122,7 @@ groups:
             grapevine_topic_disk_bytes shows which topics are large.
 
       - alert: GrapevineStorageRefuses
-        expr: grapevine_troubles{kind=~"storage|disk_bound|too_few_nodes"}
+        expr: grapevine_troubles{kind=~"storage|disk_bound|too_few_nodes|all_draining"}
         for: 1m
         labels:
           severity: critical
@@ -141,7 +141,9 @@ groups:
 
       # Scrapes fail once the certificate has expired, so this takes the last value of each current target.
       - alert: GrapevineCertificateExpired
-        expr: last_over_time(grapevine_certificate_expiry_timestamp_seconds[1d]) < time() and on (job, instance) up
+        expr: |
+          last_over_time(grapevine_certificate_expiry_timestamp_seconds[1d]) < time()
+            and on (job, namespace, instance) up
         for: 1m
         labels:
           severity: critical
@@ -168,7 +170,7 @@ groups:
           description: "`grapevine status` names the member and the cause: UDP, an address, or the MTU."
 
       - alert: GrapevineCopiesMissing
-        expr: grapevine_troubles{kind="copies"}
+        expr: grapevine_troubles{kind=~"copies|alone"}
         for: 10m
         labels:
           severity: warning
@@ -177,7 +179,9 @@ groups:
           description: Too few nodes are reachable, or their disks are full. GET /replicas on the node has the details.
 
       - alert: GrapevineReplicasDiffer
-        expr: max by (job) (grapevine_default_replicas) != min by (job) (grapevine_default_replicas)
+        expr: |
+          max by (job, namespace) (grapevine_default_replicas)
+            != min by (job, namespace) (grapevine_default_replicas)
         for: 30m
         labels:
           severity: warning
@@ -195,7 +199,7 @@ groups:
           description: Start the nodes with the other replicas, and check the disk of this one.
 
       - alert: GrapevineHomeWaits
-        expr: max by (job, topic) (grapevine_troubles{kind="home_waits"})
+        expr: max by (job, namespace, topic) (grapevine_troubles{kind="home_waits"})
         for: 1m
         labels:
           severity: critical
@@ -205,7 +209,7 @@ groups:
             The topic's home needs the answer or the backlog of another node. `grapevine status` names it.
 
       - alert: GrapevineOrderAtRisk
-        expr: max by (job, kind) (grapevine_troubles{kind=~"home_incomplete|older_build"})
+        expr: max by (job, namespace, kind) (grapevine_troubles{kind=~"home_incomplete|older_build"})
         for: 10m
         labels:
           severity: warning
@@ -224,14 +228,14 @@ groups:
           description: GET /health/ready on the node gives the reason.
 
       - alert: GrapevineDepthGrows
-        expr: grapevine_troubles{kind=~"slow|stuck"}
+        expr: grapevine_troubles{kind=~"slow|stuck|busy_key|limit_too_low"}
         for: 15m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.topic }}/{{ $labels.channel }} is falling behind on {{ $labels.instance }}"
           description: >-
-            Consumers are too slow for the backlog, or finish no messages. `grapevine status` shows the rates.
+            Consumers are too slow or finish nothing, or a key or a limit holds them up. `grapevine status` says which.
 
       - alert: GrapevineNoConsumer
         expr: grapevine_troubles{kind=~"no_consumer|no_channel|not_asking"}
@@ -264,7 +268,7 @@ groups:
             message_ttl drops them before a consumer has finished them. grapevine_dropped_messages_total counts them.
 
       - alert: GrapevineMessageFails
-        expr: grapevine_troubles{kind=~"failing|blocked"}
+        expr: grapevine_troubles{kind=~"failing|blocked|isolating"}
         for: 10m
         labels:
           severity: warning
@@ -275,11 +279,63 @@ groups:
             A policy with max_attempts moves such messages to the dead letters.
 
       - alert: GrapevineDeadLetters
-        expr: grapevine_troubles{kind=~"dead_letters|all_failing"}
-        for: 15m
+        expr: grapevine_troubles{kind="dead_letters"}
+        for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.topic }}/{{ $labels.channel }} has dead letters on {{ $labels.instance }}"
+          summary: "{{ $labels.topic }}/{{ $labels.channel }} gets dead letters on {{ $labels.instance }}"
           description: >-
             `grapevine dead list` shows them, `dead return` requeues them, and `dead drop` deletes them.
+
+      - alert: GrapevineJobsFail
+        expr: max by (job, namespace, topic, channel) (grapevine_troubles{kind=~"attempts_fail|all_failing"})
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Nearly all jobs of {{ $labels.topic }}/{{ $labels.channel }} fail"
+          description: >-
+            Find the cause in the consumers' logs. Then `grapevine retry` and `grapevine dead return` run the jobs.
+
+      - alert: GrapevineCertificateInvalid
+        expr: grapevine_troubles{kind="certificate_invalid"}
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} is not valid"
+          description: >-
+            `grapevine status` and the log say why. Nodes reload the files without a restart.
+
+      - alert: GrapevineClocksDiffer
+        expr: |
+          max by (job, namespace) (grapevine_clock_seconds - timestamp(grapevine_clock_seconds))
+            - min by (job, namespace) (grapevine_clock_seconds - timestamp(grapevine_clock_seconds)) >= 2
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clocks of {{ $labels.job }} differ by {{ $value | humanizeDuration }}"
+          description: >-
+            `grapevine status` names the node. Synchronise the clocks, for example with NTP.
+
+      - alert: GrapevineSafetyDiffers
+        expr: count by (job, namespace) (count by (job, namespace, safety) (grapevine_safety_info)) > 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes of {{ $labels.job }} have different values of -safety"
+          description: >-
+            Give all nodes the same value, and restart them one at a time.
+
+      - alert: GrapevineNeedsAttention
+        expr: grapevine_troubles{kind=~"held_back|older_policies|other"}
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.kind }}"
+          description: >-
+            `grapevine status` explains the problem, and says what helps.

@@ -175,6 +175,7 @@ tests:
         eval_time: 4m
         exp_samples:
           - {labels: '{alertname="GrapevineQueueFull", channel="full"}', value: 1}
+          - {labels: '{alertname="GrapevineDeadLetters", channel="dead_letters"}', value: 1}
       - expr: *firing
         eval_time: 20m
         exp_samples:
@@ -289,3 +290,47 @@ tests:
             exp_annotations:
               summary: The certificate of a or its CA has expired
               description: Clients cannot connect. Replace the files; nodes reload them without a restart.
+
+  - name: a release is gone beside one of the same name in another namespace
+    interval: 30s
+    input_series:
+      - series: grapevine_gossip_members{job="g", namespace="production"}
+        values: 1x10 stale
+      - series: grapevine_gossip_members{job="g", namespace="staging"}
+        values: 1x60
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="GrapevineAllGone"}', value: 1}
+
+  - name: jobs fail, and nodes are set up wrongly
+    interval: 30s
+    input_series:
+      - series: grapevine_troubles{instance="a", kind="attempts_fail"}
+        values: 1x80
+      - series: grapevine_troubles{instance="a", kind="certificate_invalid"}
+        values: 1x80
+      - series: grapevine_troubles{instance="a", kind="held_back"}
+        values: 1x80
+      - series: grapevine_clock_seconds{instance="a"}
+        values: 0+30x80
+      - series: grapevine_clock_seconds{instance="b"}
+        values: 5+30x80
+      - series: grapevine_safety_info{instance="a", safety="machine"}
+        values: 1x80
+      - series: grapevine_safety_info{instance="b", safety="power"}
+        values: 1x80
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30s
+        exp_samples:
+          - {labels: '{alertname="GrapevineJobsFail"}', value: 1}
+      - expr: *firing
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{alertname="GrapevineJobsFail"}', value: 1}
+          - {labels: '{alertname="GrapevineCertificateInvalid"}', value: 1}
+          - {labels: '{alertname="GrapevineNeedsAttention"}', value: 1}
+          - {labels: '{alertname="GrapevineClocksDiffer"}', value: 1}
+          - {labels: '{alertname="GrapevineSafetyDiffers"}', value: 1}

@@ -43,7 +43,13 @@ const SYNONYMS: [(&str, &str); 13] = [
 const TASKS: [(&str, &[&str]); 7] = [
     ("Run servers", &["nsqd", "cluster", "gateway"]),
     ("Publish and consume", &["pub", "sub", "create", "topics", "lookup"]),
-    ("Manage queues", &["peek", "dead", "policy", "pause", "resume", "seek", "empty", "delete"]),
+    (
+        "Manage queues",
+        &[
+            "peek", "dead", "retry", "cancel", "policy", "pause", "resume", "seek", "empty",
+            "delete",
+        ],
+    ),
     (
         "Operate a cluster",
         &["status", "members", "drain", "rebalance", "backup", "restore", "check", "key"],

@@ -9,8 +9,9 @@ use grapevine_tools::any_node::AnyNode;
 use grapevine_tools::command_line::{NoFlags, NsqTool, command_of_nsq, read, start};
 use grapevine_tools::plan::ChangeFlags;
 use grapevine_tools::{
-    backup, bench, changes, create, dead, key, lookup, members, nsq_stat, nsq_tail, nsq_to_file,
-    nsq_to_http, nsq_to_nsq, peek, policy, publish, rebalance, status, subscribe, to_nsq, topics,
+    backup, bench, changes, create, dead, jobs, key, lookup, members, nsq_stat, nsq_tail,
+    nsq_to_file, nsq_to_http, nsq_to_nsq, peek, policy, publish, rebalance, status, subscribe,
+    to_nsq, topics,
 };
 
 use super::{check, links, manual, restore, server};
@@ -108,12 +109,21 @@ pub(super) const OWN: &[Tool] = tools! {
     "delete" "grapevine delete [flags] TOPIC[/CHANNEL]" ChangeFlags, changes::delete,
         "delete a topic or channel on all nodes, after confirmation",
         ["grapevine delete orders/billing"];
+    "retry" "grapevine retry [flags] TOPIC/CHANNEL" jobs::JobFlags, jobs::retry,
+        "run the jobs that wait after a failure now",
+        ["grapevine retry -dry-run orders/billing", "grapevine retry orders/billing"];
+    "cancel" "grapevine cancel [flags] TOPIC/CHANNEL" jobs::JobFlags, jobs::cancel,
+        "remove waiting and deferred jobs for good, after confirmation",
+        [
+            "grapevine cancel -id=17f3a0c2b4d5e000 orders/billing",
+            "grapevine cancel -dry-run -contains=customer-42 orders/billing",
+        ];
     "dead" "grapevine dead list|return|drop|make [flags] TOPIC/CHANNEL" dead::DeadFlags, dead::main,
         "list, retry or drop the failed messages (dead letters) of a channel",
         [
             "grapevine dead list orders/billing",
             "grapevine dead return -reason=max_attempts orders/billing",
-            "grapevine dead make -id=17f3a0c2b4d5e000 -reason='order was cancelled' orders/billing",
+            "grapevine dead make -id=17f3a0c2b4d5e000 -reason='blocks its key' orders/billing",
         ];
     "policy" "grapevine policy get|set FILE|edit|remove [flags]" ChangeFlags, policy::main,
         "show or change the policies, which set limits, retention and attempts",

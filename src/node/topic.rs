@@ -53,6 +53,7 @@ mod gauges;
 mod group_commit;
 mod group_sync;
 mod home;
+pub(crate) mod job_changes;
 mod keys;
 mod lock_queue;
 mod meter;
@@ -67,6 +68,7 @@ mod storage;
 mod store_error;
 #[cfg(test)]
 mod tests;
+mod trends;
 mod waiters;
 
 pub use self::durability::PendingAck;
@@ -412,6 +414,10 @@ impl Topic {
     /// `lacks_space`: the disk is full, so all finished data must go. Returns whether the topic
     /// needs the next round even if nothing happens until then.
     pub(crate) fn round(self: &Arc<Self>, lacks_space: bool) -> bool {
+        if self.core.look_ahead(self.now()) {
+            // This sets the timer for the delays that were found.
+            self.with(|_, _, _| ());
+        }
         let has_worked = self.core.round(lacks_space, self.now(), &self.owner()).is_some();
         let is_compacting = self.compact_chapters(has_worked);
         self.measure(has_worked);

@@ -23,7 +23,7 @@ list shows the dead letters, and why each message failed.
 return gives them back to the channel for new attempts; retry is another name for it.
 drop deletes them.
 make turns one waiting, deferred or in-flight message into a dead letter, so that the channel
-no longer delivers it. That also cancels a delayed job.";
+no longer delivers it. To remove a job for good, use `grapevine cancel`.";
 
 const UNKNOWN_REASON: &str =
     "Note: -reason takes max_attempts, rejected or given_up, and not a worker's own text.\n";

@@ -14,6 +14,7 @@ pub mod command_line;
 pub mod create;
 pub mod dead;
 mod forward;
+pub mod jobs;
 pub mod key;
 pub mod lookup;
 pub mod lookup_table;

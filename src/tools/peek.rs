@@ -105,10 +105,18 @@ pub(super) async fn search(
     nodes: &[String],
     path: &str,
 ) -> Replies<SearchDocument> {
+    let progress = Arc::default();
+    with_progress(&progress, search_all(servers, nodes, path, Timeout::Full, &progress)).await
+}
+
+/// Waits for a search, and shows its progress meanwhile.
+pub(super) async fn with_progress<T>(
+    progress: &Arc<Progress>,
+    searching: impl Future<Output = T>,
+) -> T {
     let is_terminal = std::io::stderr().is_terminal();
     let (period, end) = if is_terminal { (TERMINAL_PERIOD, '\r') } else { (LOG_PERIOD, '\n') };
-    let progress = Arc::<Progress>::default();
-    let mut searching = pin!(search_all(servers, nodes, path, Timeout::Full, &progress));
+    let mut searching = pin!(searching);
     let mut line = String::new();
     loop {
         if let Ok(replies) = tokio::time::timeout(period, &mut searching).await {

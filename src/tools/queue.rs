@@ -88,8 +88,12 @@ impl Queue {
             }
             view.name_those_that_left().await;
             let missing = view.missing().await;
-            note_missing("other nodes have answered for", &missing.only(|it| it.has_handed_over()));
-            let down = errors_of(&missing.only(|it| !it.has_handed_over()), MESSAGES_LEFT_OUT);
+            note_missing(
+                "other nodes have answered for",
+                &missing.only(|it| it.is_covered_for(&self.topic)),
+            );
+            let down =
+                errors_of(&missing.only(|it| !it.is_covered_for(&self.topic)), MESSAGES_LEFT_OUT);
             if !down.is_empty() {
                 errors.push(joined(&down));
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
+use grapevine_broker::DEAD_SUFFIX;
 use grapevine_client::{Options, Subscription};
 use grapevine_config::values::count;
 use grapevine_config::{Live, LogLevel};
@@ -41,7 +42,7 @@ pub struct SubFlags {
 /// Prints and finishes messages, until a signal or the last one that was asked for.
 pub fn main(flags: SubFlags, words: &[String]) -> Started {
     let SubFlags { mut node, total, consumer_options } = flags;
-    let queue = Queue::named(words)?;
+    let mut queue = Queue::named(words)?;
     node.check()?;
     let total = usize::try_from(total).ok().filter(|total| *total > 0);
     let mut options = node.client.options("consumer-opt", &consumer_options)?;
@@ -58,6 +59,16 @@ pub fn main(flags: SubFlags, words: &[String]) -> Started {
     live.set_log_level(LogLevel::Warn);
     logging::install("", live);
     Ok(block_on(async {
+        // A new durable channel would take all dead letters, so that none could be returned.
+        let is_durable = queue.channel.as_ref().is_some_and(|channel| !channel.is_ephemeral());
+        if is_durable && queue.topic.ends_with(DEAD_SUFFIX) && queue.absence(&node).await.is_some()
+        {
+            note(&format!(
+                "this only shows the dead letters. To consume them, first run `grapevine create \
+                 {queue}`."
+            ));
+            queue.channel = None;
+        }
         let (nodes, lookups) = match sources(&node, &queue, &mut options).await {
             Ok(sources) => sources,
             Err(why) => return ended("sub", Err(why)),

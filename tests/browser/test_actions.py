@@ -188,6 +188,16 @@ def test_a_rejected_job_is_found_by_the_id_that_its_worker_saw(cluster, topic, b
     browser.shows("1 dead letter,", "long end")
 
 
+def test_the_jobs_that_a_search_finds_are_counted_and_cancelled(cluster, topic, browser):
+    node = cluster.nodes[0]
+    node.publish(topic, "of ann", "of bob", "of ann again")
+    browser.open(node, f"/topics/{topic}/billing/messages?contains=ann")
+    browser.press("Cancel these jobs…")
+    checks.all_hold(browser)
+    browser.press("Cancel 2 jobs")
+    browser.shows("Cancelled 2 jobs.")
+
+
 def test_dead_letters_by_reason(cluster, topic, browser):
     node = cluster.nodes[0]
     cluster.set_policies(f'[[policy]]\ntopic = "{topic}"\nchannel = "billing"\nmax_attempts = 1\n')

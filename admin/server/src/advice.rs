@@ -46,8 +46,8 @@ const ADVICE: &[(&str, &str, &str)] = &[
     (
         "DEAD_LETTERS_HAVE_CONSUMERS",
         "These dead letters have consumers",
-        "The dead-letter topic has a durable channel. Delete that channel to manage the dead \
-         letters here.",
+        "A durable channel of the dead-letter topic has got them. Deleting that channel drops \
+         them, and lets you manage later ones here.",
     ),
     ("EPHEMERAL_HAS_NO_DEAD_LETTERS", "An ephemeral channel has no dead letters", UNCHANGED),
     ("REPEATED_ARG", "The form has two values for one field", UNCHANGED),

@@ -1,5 +1,7 @@
 //! Makes changes on several servers, and reports which of them succeeded.
 
+mod jobs;
+
 use bytes::Bytes;
 use grapevine_admin::health::{Selection, SurveyedNode};
 use grapevine_admin::pages::Action;
@@ -153,7 +155,10 @@ impl<'a> Change<'a> {
                 self.take_letters(upstreams).await
             }
             Action::Return | Action::Drop => {
-                without_down_nodes(upstreams, self.take_letters(upstreams)).await
+                without_down_nodes(upstreams, self.topic, self.take_letters(upstreams)).await
+            }
+            Action::Retry | Action::Cancel => {
+                without_down_nodes(upstreams, self.topic, self.change_jobs(upstreams, false)).await
             }
             Action::Make => self.make_letter(upstreams).await,
             Action::Tombstone => self.tombstone(upstreams).await,
@@ -432,10 +437,11 @@ async fn is_running(upstreams: &Upstreams, member: &SurveyedNode) -> bool {
 /// Makes a `change` that only running nodes get. Missing nodes with messages count as failed.
 async fn without_down_nodes(
     upstreams: &Upstreams,
+    topic: &str,
     change: impl Future<Output = Result<Report, Failure>>,
 ) -> Result<Report, Failure> {
     let missing = missing_nodes(&upstreams.servers, &upstreams.members(Timeout::Page).await).await;
-    let down = errors_of(&missing.only(|node| !node.has_handed_over()), MESSAGES_LEFT_OUT);
+    let down = errors_of(&missing.only(|node| !node.is_covered_for(topic)), MESSAGES_LEFT_OUT);
     match change.await {
         Ok(report) => Ok(Report { failed: [report.failed, down].concat(), ..report }),
         // A node that is down may have what the running ones lack.

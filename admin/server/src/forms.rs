@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::extract::Path;
 use axum::response::Response;
-use grapevine_admin::pages::{self, Action, Draft};
+use grapevine_admin::pages::{self, Action, Draft, Filter};
 use grapevine_auth::http_auth::lead_to;
 use grapevine_config::check_new_policies;
 use grapevine_http::{ApiError, Query, SingleValued, read_body};
@@ -116,6 +116,22 @@ impl<'a> Form<'a> {
         self.make(change, &format!("{back}/dead")).await
     }
 
+    /// Retries or cancels the jobs that the form selects, or counts them.
+    async fn jobs(&self, topic: &str, channel: &str, back: &str) -> Answer {
+        let filter = Filter { contains: self.field("contains"), id: self.field("id"), kind: "" };
+        let more = &query_of(&[("contains", filter.contains), ("id", filter.id)]);
+        let change = Change { more, ..Change::of(self.action, topic, Some(channel)) };
+        if self.field("preview").is_empty() {
+            return self.make(change, back).await;
+        }
+        change.check()?;
+        let found = change.change_jobs(&self.visit.admin.upstreams, true).await?;
+        let frame = self.visit.frame(&found.failed).await;
+        let page =
+            pages::change_jobs(&frame, self.action, [topic, channel], &filter, &found.counts);
+        Ok(html(StatusCode::OK, page))
+    }
+
     /// The page with what a replay would do.
     async fn preview(&self, change: Change<'_>, channel: &str) -> Answer {
         let upstreams = &self.visit.admin.upstreams;
@@ -147,7 +163,8 @@ impl<'a> Form<'a> {
 /// `POST /topics/<topic>[/<channel>]`
 pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) -> Response {
     use Action::{
-        Create, Delete, Drop, Empty, Make, Pause, Publish, Replicas, Return, Seek, Unpause,
+        Cancel, Create, Delete, Drop, Empty, Make, Pause, Publish, Replicas, Retry, Return, Seek,
+        Unpause,
     };
     let topic = &*names.topic;
     let of_path = names.channel.as_deref();
@@ -155,7 +172,9 @@ pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) ->
         .page(async {
             let allowed: &[Action] = match of_path {
                 None => &[Create, Delete, Pause, Unpause, Empty, Publish, Replicas],
-                Some(_) => &[Delete, Pause, Unpause, Empty, Seek, Return, Drop, Make],
+                Some(_) => {
+                    &[Delete, Pause, Unpause, Empty, Seek, Return, Drop, Make, Retry, Cancel]
+                }
             };
             let form = Form::read(&visit, body, allowed).await?;
             let action = form.action;
@@ -171,6 +190,7 @@ pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) ->
             let change = Change { to, more, body, ..Change::of(action, topic, channel) };
             match (action, channel) {
                 (Return | Drop, Some(channel)) => form.letters(topic, channel, &back).await,
+                (Retry | Cancel, Some(channel)) => form.jobs(topic, channel, &back).await,
                 (Seek, Some(channel)) if !form.field("preview").is_empty() => {
                     form.preview(change, channel).await
                 }

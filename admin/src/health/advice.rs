@@ -164,7 +164,15 @@ impl Kind {
             }
             Self::Throttled => "To speed it up, raise the limit with `grapevine policy edit`.",
             Self::Slow => "Add consumers, or raise their max_in_flight.",
-            Self::DeadLetters => {
+            Self::AttemptsFail => {
+                "Find the cause in the consumers' logs. Once it is fixed, `grapevine retry QUEUE` \
+                 ends the backoff."
+            }
+            Self::BusyKey => {
+                "More consumers do not help. Choose a finer key, or give that key its own topic."
+            }
+            Self::LimitTooLow => "Publish less, or raise the limit with `grapevine policy edit`.",
+            Self::DeadLetters | Self::OldDeadLetters => {
                 "`grapevine dead list QUEUE` shows the reasons. Then use `dead return` to retry, \
                  or `dead drop` to delete."
             }

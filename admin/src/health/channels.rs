@@ -92,7 +92,7 @@ impl Queue {
     pub fn number(&self, column: &str) -> Option<u64> {
         Some(match column {
             "waiting" => self.waiting,
-            "oldest" => self.oldest,
+            "oldest" => self.oldest_due,
             "in_per_second" => (self.rate_in * 1e3) as u64,
             "out_per_second" => (self.rate_out * 1e3) as u64,
             "empty_in" => self.time_to_empty().unwrap_or(u64::MAX),

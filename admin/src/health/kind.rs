@@ -77,6 +77,7 @@ kinds! {
     OlderPolicies "older_policies" Warning "cannot read the policies";
     Overflow "overflow" Warning "dropping messages";
     Expiring "expiring" Warning "messages are expiring";
+    AttemptsFail "attempts_fail" Warning "attempts fail";
     AllFailing "all_failing" Warning "all messages fail";
     Blocked "blocked" Warning "blocked key";
     Failing "failing" Warning "failing message";
@@ -85,6 +86,8 @@ kinds! {
     NotAsking "not_asking" Warning "consumers not ready";
     Isolating "isolating" Warning "isolating messages";
     Stuck "stuck" Warning "stuck";
+    BusyKey "busy_key" Warning "busy key";
+    LimitTooLow "limit_too_low" Warning "throttled and growing";
     Slow "slow" Warning "falling behind";
     DeadLetters "dead_letters" Warning "dead letters";
     TwoNodes "two_nodes" Notice "only two nodes";
@@ -96,6 +99,7 @@ kinds! {
     UnevenHomes "uneven_homes" Notice "uneven homes";
     Paused "paused" Notice "paused";
     Throttled "throttled" Notice "throttled";
+    OldDeadLetters "old_dead_letters" Notice "old dead letters";
     // What a later build reports.
     #[serde(other)] Other "other" Warning "unhealthy";
 }

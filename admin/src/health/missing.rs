@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::SurveyedNode;
 use super::stops::Stops;
+use super::{ReplicationFactors, SurveyedNode};
 use crate::words::listed;
 
 /// Most nodes that a sentence names for one cause.
@@ -56,11 +56,20 @@ pub struct MissingNode {
     cause: Cause,
     #[serde(skip)]
     has_handed_over: bool,
+    /// The replication factors, if running nodes deliver all its replicated messages.
+    #[serde(skip)]
+    failed_over: Option<ReplicationFactors>,
 }
 
 impl MissingNode {
     fn new(name: &str, id: &str, cause: Cause) -> Self {
-        Self { name: name.to_owned(), id: id.to_owned(), cause, has_handed_over: false }
+        Self {
+            name: name.to_owned(),
+            id: id.to_owned(),
+            cause,
+            has_handed_over: false,
+            failed_over: None,
+        }
     }
 
     /// Its HTTP address, or whatever else is known of it.
@@ -81,6 +90,13 @@ impl MissingNode {
     /// Whether it has said at its stop that other nodes have all its unfinished messages.
     pub const fn has_handed_over(&self) -> bool {
         self.has_handed_over
+    }
+
+    /// Whether running nodes have all its messages of a topic, after a handover or a failover.
+    pub fn is_covered_for(&self, topic: &str) -> bool {
+        let factor =
+            self.failed_over.as_ref().and_then(|it| it.topics.get(topic).copied().or(it.usual));
+        self.has_handed_over || factor > Some(1)
     }
 }
 
@@ -122,6 +138,10 @@ impl MissingNodes {
         missing.extend(expected.into_values());
         missing.sort_by(|a, b| a.name.cmp(&b.name));
         missing.dedup_by(|later, first| later.name == first.name && !first.has_handed_over);
+        // Two nodes may have both replicas of a message.
+        if let [only @ MissingNode { cause: Cause::Down, .. }] = &mut missing[..] {
+            only.failed_over = factors_after_failover(heard, &only.id);
+        }
         Self(missing)
     }
 
@@ -169,6 +189,20 @@ impl MissingNodes {
     pub fn sentence(&self, start: &str) -> Option<String> {
         self.in_words().map(|nodes| format!("{start} {nodes}."))
     }
+}
+
+/// The replication factors, if a node had no message alone, and its failover is complete.
+fn factors_after_failover(heard: &[SurveyedNode], id: &str) -> Option<ReplicationFactors> {
+    let reports = || heard.iter().filter_map(SurveyedNode::report);
+    let backlogs = reports().flat_map(|it| &it.neighbours).filter(|it| it.node == id);
+    let last = backlogs.min_by_key(|it| it.milliseconds)?.backlog;
+    if last.only_here > 0 || !reports().all(|it| it.has_failed_over) {
+        return None;
+    }
+    Some(ReplicationFactors {
+        usual: reports().map(|it| it.replicas.usual).min()?,
+        topics: reports().flat_map(|it| it.replicas.topics.clone()).collect(),
+    })
 }
 
 /// The nodes that any report waits for, by id.

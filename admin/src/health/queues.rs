@@ -28,6 +28,9 @@ const GROWTH_SHARE_MIN: f64 = 0.05;
 /// A backlog that shrinks is a trouble if its end is more seconds away.
 const TIME_TO_EMPTY_MAX: u64 = 600;
 
+/// A throttled backlog that keeps growing is a trouble if it has more seconds of work.
+const THROTTLED_TIME_MAX: u64 = 3_600;
+
 /// So many dead letters without a FIN between them mean that consumers fail, and not a message.
 const DEAD_IN_A_ROW_MIN: u64 = 5;
 
@@ -42,15 +45,17 @@ impl Queue {
     pub fn troubles(&self) -> impl Iterator<Item = Kind> + use<> {
         // Ephemeral queues drop by design, and no publisher waits for them.
         let is_durable = !is_ephemeral(&self.topic) && !is_ephemeral(&self.channel);
+        let dead_letters = if self.dead_are_old { Kind::OldDeadLetters } else { Kind::DeadLetters };
         let kinds = [
             self.full.then_some(Kind::Full),
             (self.overflow > 0.0 && is_durable).then_some(Kind::Overflow),
             (self.expired > 0.0 && is_durable).then_some(Kind::Expiring),
+            (self.failed_attempts > 0 && is_durable && !self.paused).then_some(Kind::AttemptsFail),
             (self.dead_in_a_row >= DEAD_IN_A_ROW_MIN).then_some(Kind::AllFailing),
             (!self.blocking.is_empty()).then_some(Kind::Blocked),
             self.failing.as_ref().filter(|_| self.blocking.is_empty()).map(|_| Kind::Failing),
             self.why_late().filter(|_| is_durable),
-            (self.dead > 0).then_some(Kind::DeadLetters),
+            (self.dead > 0).then_some(dead_letters),
         ];
         kinds.into_iter().flatten()
     }
@@ -64,14 +69,19 @@ impl Queue {
             () if self.lag < LAG_MIN => return None,
             () if self.channel.is_empty() => Kind::NoChannel,
             () if self.consumers == 0 => Kind::NoConsumer,
-            () if !self.blocking.is_empty() => return None,
+            () if !self.blocking.is_empty() || self.failed_attempts > 0 => return None,
             // Jobs that hang may have taken all places of `max_in_flight`.
-            () if self.throttled && !(is_stuck && self.in_flight > 0) => Kind::Throttled,
+            () if self.throttled && !(is_stuck && self.in_flight > 0) => {
+                let is_too_low = self.keeps_growing && self.throttled_for > THROTTLED_TIME_MAX;
+                if is_too_low { Kind::LimitTooLow } else { Kind::Throttled }
+            }
             () if self.polled && self.lag < POLL_INTERVAL_MAX => return None,
             () if self.suspects > 0 && self.standstill < STANDSTILL_MIN => Kind::Isolating,
             () if self.in_flight == 0 && self.standstill >= LAG_MIN => Kind::NotAsking,
             () if is_stuck => Kind::Stuck,
-            () if self.waiting >= BACKLOG_MIN && (self.grows() || is_far) => Kind::Slow,
+            () if self.waiting >= BACKLOG_MIN && (self.grows() || is_far) => {
+                if self.busy_key.is_some() { Kind::BusyKey } else { Kind::Slow }
+            }
             () => return None,
         })
     }
@@ -106,6 +116,11 @@ impl Queue {
         self.throttled_for = self.throttled_for.max(other.throttled_for);
         self.suspects += other.suspects;
         self.failing = self.failing.take().max(other.failing.clone());
+        self.oldest_due = self.oldest_due.max(other.oldest_due);
+        self.keeps_growing |= other.keeps_growing;
+        self.failed_attempts += other.failed_attempts;
+        self.good_attempts += other.good_attempts;
+        self.busy_key = self.busy_key.take().or_else(|| other.busy_key.clone());
         self.dead += other.dead;
         self.dead_in_a_row += other.dead_in_a_row;
         self.blocks_all |= other.blocks_all;
@@ -138,6 +153,16 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
                 sum.add(queue);
                 nodes.push(node.row.address.clone());
             }
+        }
+    }
+    // A channel has one line about its dead letters, although only some nodes get new ones.
+    for (topic, channel, kind) in Vec::from_iter(found.keys().copied()) {
+        if kind == Kind::DeadLetters
+            && let Some((old, more_nodes)) = found.remove(&(topic, channel, Kind::OldDeadLetters))
+            && let Some((sum, nodes)) = found.get_mut(&(topic, channel, kind))
+        {
+            sum.add(&old);
+            nodes.extend(more_nodes);
         }
     }
     let troubles = found.into_iter().map(|((topic, channel, kind), (sum, mut nodes))| {
@@ -193,7 +218,8 @@ fn throttled(sum: &Queue, waiting: &str) -> String {
         return cause;
     }
     let time = lasted(sum.throttled_for);
-    let outlook = if sum.grows() { ", and their number is growing" } else { "" };
+    let outlook =
+        if sum.grows() || sum.keeps_growing { ", and their number is growing" } else { "" };
     format!("{cause} They need {time} at that rate{outlook}.")
 }
 
@@ -207,6 +233,12 @@ fn blocked(sum: &Queue, on: &str) -> String {
         first.key_in_words(),
         counted(first.attempts, "attempt"),
     )
+}
+
+fn busy_key(sum: &Queue, waiting: &str) -> String {
+    let busy = sum.busy_key.clone().unwrap_or_default();
+    let key = if busy.key.is_empty() { "the same key".to_owned() } else { busy.key_in_words() };
+    format!("{waiting}. At least {} of them have {key}, and run one at a time.", count(busy.behind))
 }
 
 fn slow(sum: &Queue, waiting: &str) -> String {
@@ -265,8 +297,14 @@ fn sentences(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String
              case one of them crashes its worker.",
             counted_are(sum.suspects, "message")
         ),
-        Kind::Throttled => throttled(sum, &waiting),
-        Kind::DeadLetters => format!(
+        Kind::AttemptsFail => format!(
+            "Nearly all attempts fail on {on}: {} of the last {}.",
+            count(sum.failed_attempts),
+            count(sum.failed_attempts + sum.good_attempts)
+        ),
+        Kind::BusyKey => busy_key(sum, &waiting),
+        Kind::Throttled | Kind::LimitTooLow => throttled(sum, &waiting),
+        Kind::DeadLetters | Kind::OldDeadLetters => format!(
             "The channel has {}. The oldest is from {}.",
             counted(sum.dead, "dead letter"),
             clock.ago(sum.oldest)

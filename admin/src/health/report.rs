@@ -57,6 +57,10 @@ pub struct Report {
     pub homes: Vec<HomeState>,
     /// The names of the members that are older than release 0.3.0.
     pub older_builds: Vec<String>,
+    /// Whether members are down, and running nodes deliver all messages of its replicas.
+    pub has_failed_over: bool,
+    /// The highest values of [`Queue::oldest_due`], by `topic/channel`.
+    pub oldest_due: BTreeMap<String, u64>,
     /// Number of queues that the request selects.
     pub found: usize,
     /// The first of them.
@@ -257,6 +261,9 @@ pub struct Queue {
     /// The same, but at most the time since the queue was empty. A delay is no lag.
     #[serde(skip_serializing_if = "is_default")]
     pub lag: u64,
+    /// For how many seconds the oldest waiting message has been due.
+    #[serde(skip_serializing_if = "is_default")]
+    pub oldest_due: u64,
     /// Seconds in which messages have waited and none was finished.
     #[serde(skip_serializing_if = "is_default")]
     pub standstill: u64,
@@ -295,6 +302,18 @@ pub struct Queue {
     /// Waiting messages that are delivered alone, because one of them may crash its worker.
     #[serde(skip_serializing_if = "is_default")]
     pub suspects: u64,
+    /// Whether its throttled backlog has kept growing in the last minutes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keeps_growing: bool,
+    /// The requeues and timeouts since nearly all attempts have begun to fail; 0 if they do not.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failed_attempts: u64,
+    /// The messages that were finished in that time.
+    #[serde(skip_serializing_if = "is_default")]
+    pub good_attempts: u64,
+    /// The ordering key that most of its backlog waits for.
+    #[serde(skip_serializing_if = "is_default")]
+    pub busy_key: Option<Blocking>,
     /// A message that fails.
     #[serde(skip_serializing_if = "is_default")]
     pub failing: Option<Failing>,
@@ -311,6 +330,9 @@ pub struct Queue {
     /// Number of dead letters. They have a row of their own, in which `oldest` is about them.
     #[serde(skip_serializing_if = "is_default")]
     pub dead: u64,
+    /// Whether no dead letter has come lately.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dead_are_old: bool,
     /// The settings that apply, each with its origin. Only in a report about one queue.
     #[serde(skip_serializing_if = "is_default")]
     pub settings: Vec<String>,
@@ -326,7 +348,9 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 impl Report {
     /// Removes the text of blocked keys, which is the only part of a message that a report has.
     pub fn hide_keys(&mut self) {
-        for blocking in self.queues.iter_mut().flat_map(|queue| &mut queue.blocking) {
+        for blocking in
+            self.queues.iter_mut().flat_map(|it| it.blocking.iter_mut().chain(&mut it.busy_key))
+        {
             blocking.key.clear();
             blocking.key_hidden = true;
         }

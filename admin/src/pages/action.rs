@@ -38,6 +38,8 @@ actions! {
     Seek "seek" "Replay" "The channel is at its new position on every node.";
     Return "return" "Return the dead letters of" "Returned to the channel:";
     Drop "drop" "Drop the dead letters of" "Dropped permanently:";
+    Retry "retry" "Retry jobs of" "Retried";
+    Cancel "cancel" "Cancel jobs of" "Cancelled";
     Make "make" "Make a dead letter in" "The message is a dead letter, and its key is unblocked.";
     Tombstone "tombstone" "Remove from a node:" "Deleted on that node.";
     Publish "publish" "Publish to" "Published.";
@@ -61,7 +63,7 @@ impl Action {
 
     /// Whether each node must be asked for it. A node that is away misses such a change.
     pub(super) const fn asks_each_node(self) -> bool {
-        matches!(self, Self::Seek | Self::Return | Self::Drop)
+        matches!(self, Self::Seek | Self::Return | Self::Drop | Self::Retry | Self::Cancel)
     }
 
     /// Says that this many nodes are down, and will catch up on a change. `None` for no node.
@@ -76,7 +78,7 @@ impl Action {
     /// What it has done on the servers that took part, if it counts messages.
     pub fn partial_notice(self, counts: &SeekDocument) -> Option<String> {
         match self {
-            Self::Return | Self::Drop => Some(self.notice(counts)),
+            Self::Return | Self::Drop | Self::Retry | Self::Cancel => Some(self.notice(counts)),
             Self::Seek => Some(replayed(counts)),
             _ => None,
         }
@@ -88,6 +90,14 @@ impl Action {
         match self {
             Self::Return | Self::Drop => {
                 format!("{notice} {}.", counted(counts.again + counts.dropped, "dead letter"))
+            }
+            Self::Cancel if counts.waiting > 0 => format!(
+                "{notice} {}, and left {}.",
+                counted(counts.dropped, "job"),
+                counted(counts.waiting, "running job")
+            ),
+            Self::Retry | Self::Cancel => {
+                format!("{notice} {}.", counted(counts.again + counts.dropped, "job"))
             }
             Self::Seek => format!("{notice} {}", replayed(counts)),
             _ if counts.dropped > 0 => {

@@ -138,6 +138,7 @@ fn actions(frame: &Frame, sums: &ChannelSums, dead: u64) -> Markup {
             a class="button" href=(format!("{to}/dead")) {
                 "Dead letters (" (count(dead)) ")"
             }
+            @if sums.deferred_count > 0 { (super::jobs::retry_button(to)) }
             (pause(to, sums.paused))
             details class="ask" { summary { "Replay\u{2026}" } (replay_form(to, "")) }
             (confirm(to, "empty", "Empty", "the channel", &frame.with_uncounted(topic, &emptied)))

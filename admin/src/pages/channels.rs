@@ -12,7 +12,7 @@ use crate::words::{count, lasted, rate};
 
 /// The metrics of [`flow`].
 pub(super) const FLOW: [Column; 4] = [
-    number("Oldest").means("age of the oldest waiting message"),
+    number("Oldest").means("time for which the oldest waiting message has been due"),
     number("Published/s").means("messages received, averaged over the last ten seconds"),
     number("Finished/s").means(
         "messages finished by consumers, averaged over the last ten \
@@ -25,7 +25,7 @@ pub(super) const FLOW: [Column; 4] = [
 pub(super) fn flow(queue: &Queue) -> [String; 4] {
     let (oldest, empty) = match queue.time_to_empty() {
         _ if queue.waiting == 0 => ("\u{2013}".to_owned(), "\u{2013}".to_owned()),
-        time => (lasted(queue.oldest), time.map_or_else(|| "never".to_owned(), lasted)),
+        time => (lasted(queue.oldest_due), time.map_or_else(|| "never".to_owned(), lasted)),
     };
     [oldest, rate(queue.rate_in), rate(queue.rate_out), empty]
 }

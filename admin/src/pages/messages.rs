@@ -79,6 +79,9 @@ pub fn messages(
             Viewing messages does not consume them." }
         (frame.left_out(Some(topic)))
         (filter.form("state", &["waiting", "in_flight", "deferred"]))
+        @if frame.may_change && filter.is_search() && filter.kind.is_empty() && !name.is_empty() {
+            (super::jobs::buttons(&frame.link(&["topics", topic, name]), filter))
+        }
         section {
             h2 { (some_of(found.len(), all, "message")) }
             @if !frame.missing.is_empty() { p { "Not all messages were searched." } }

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 
 use super::form::{Question, button};
 use super::frame::Frame;
+use super::jobs::retry_button;
 use super::nodes::forgetting;
 use crate::health::{Kind, NodeState, Trouble};
 use crate::words::escaped;
@@ -74,9 +75,10 @@ fn for_queue(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
     let (advice, buttons) = match trouble.kind {
         Kind::Full | Kind::Overflow => ("Add consumers, or raise the limit.", policies),
         Kind::Expiring => ("Add consumers, or raise message_ttl.", policies),
-        Kind::Throttled => ("To speed it up, raise the limit.", policies),
+        Kind::Throttled | Kind::LimitTooLow => ("To speed it up, raise the limit.", policies),
         Kind::Paused => ("", button(&to, "unpause", &format!("Resume {name}"))),
-        Kind::DeadLetters => {
+        Kind::AttemptsFail => ("Fix the consumers, and then retry the jobs.", retry_button(&to)),
+        Kind::DeadLetters | Kind::OldDeadLetters => {
             ("Read the reasons, and then return or drop the dead letters.", letters)
         }
         Kind::AllFailing => ("Fix the consumers, and then return the dead letters.", letters),

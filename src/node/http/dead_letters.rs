@@ -210,6 +210,9 @@ pub(super) fn reason(code: &str) -> Option<String> {
         "INVALID_ARG_REASON" => return Some(format!("reason may have {DETAIL_BYTES_MAX} bytes")),
         "INVALID_ARG_ORDER" => "order takes oldest or newest",
         "INVALID_ARG_BEFORE" => "before takes DIED-ID of a letter, and needs order=newest",
+        "DEAD_LETTERS_HAVE_CONSUMERS" => {
+            "a durable channel of the dead-letter topic has got them; consume them from there"
+        }
         "EMPTY_FILTER" => "leave reason and contains out to select all dead letters",
         "EPHEMERAL_HAS_NO_DEAD_LETTERS" => "finish or requeue the messages of an ephemeral channel",
         "ALREADY_A_DEAD_LETTER" => "finish or requeue the messages of a .dead topic",

@@ -12,6 +12,7 @@ mod drain;
 pub(super) mod gateway;
 mod history;
 mod homes;
+mod jobs;
 mod message;
 mod metrics;
 mod peek;
@@ -169,6 +170,7 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
     let metrics = metrics::of_node(Arc::clone(&node));
     let reasons = PortReasons::new(Some(Arc::clone(&node.gateway)));
     let own = nsqd_routes().with_state(Arc::clone(&node)).merge(peek::api(Arc::clone(&node)));
+    let own = own.merge(jobs::api(Arc::clone(&node)));
     let api = own.merge(message::api(node)).merge(view).merge(metrics).merge(pages);
     api.with_home(PATH_OF_NODE).behind(startup).guarded_by(guard).explained_by(reasons)
 }

@@ -3,7 +3,7 @@
 //! A search may take minutes. With the parameter `search`, a request answers after a short time
 //! with its progress, and the next request continues it.
 
-mod paused;
+pub(super) mod paused;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,17 +38,17 @@ const SHOWN: Allowed = Allowed { default: 10, max: 100 };
 /// Bytes shown of each body.
 const BODY_BYTES: Allowed = Allowed { default: 1 << 10, max: 16 << 10 };
 
-const STATES: [(&str, MessageState); 3] = [
+pub(super) const STATES: [(&str, MessageState); 3] = [
     ("waiting", MessageState::Waiting),
     ("in_flight", MessageState::InFlight),
     ("deferred", MessageState::Deferred),
 ];
 
 /// Most searches at a time. One for a text has a list of its channel's pending messages.
-const SEARCHES_MAX: usize = 16;
+pub(super) const SEARCHES_MAX: usize = 16;
 
 /// How long a request with the parameter `search` works before it answers.
-const TURN_TIME: Duration = Duration::from_millis(250);
+pub(super) const TURN_TIME: Duration = Duration::from_millis(250);
 
 /// The searches of one port.
 struct Searches {
@@ -185,11 +185,7 @@ fn filter_of(query: &Query) -> Result<SearchFilter, ApiError> {
         found.map(|(_, state)| state).ok_or(ApiError::bad_request("INVALID_ARG_STATE"))
     });
     let state = state.transpose()?;
-    let text = query.first_bytes("contains").filter(|text| !text.is_empty());
-    let body = text.map(|text| -> BodyFilter {
-        let finder = Finder::new(text).into_owned();
-        Box::new(move |body| finder.find(body).is_some())
-    });
+    let body = body_filter(query);
     let id = query.first("id").map(message_id).transpose()?;
     let mut limits = PeekLimits {
         messages_max: limit(query, "count", SHOWN, "INVALID_ARG_COUNT")?,
@@ -199,6 +195,13 @@ fn filter_of(query: &Query) -> Result<SearchFilter, ApiError> {
         limits = PeekLimits { messages_max: 1, body_bytes_max: usize::MAX };
     }
     Ok(SearchFilter { state, id, body, limits })
+}
+
+/// Reads the parameter `contains`.
+pub(super) fn body_filter(query: &Query) -> Option<BodyFilter> {
+    let text = query.first_bytes("contains").filter(|text| !text.is_empty())?;
+    let finder = Finder::new(text).into_owned();
+    Some(Box::new(move |body| finder.find(body).is_some()))
 }
 
 /// Reads the parameter `id`.

@@ -11,7 +11,7 @@ use grapevine_protocol::go_duration;
 use grapevine_replication::{REPLICAS_MAX, SETTINGS_MAX};
 
 use super::gateway::stats::REQUESTS_MAX;
-use super::{dead_letters, message, peek};
+use super::{dead_letters, jobs, message, peek};
 use crate::gateway::http_consumer::WAITING_MAX;
 use crate::gateway::{Gateway, WAIT_MAX};
 
@@ -43,6 +43,7 @@ impl Reasons for PortReasons {
             Some(options) if matches!(path, "/pub" | "/mpub") => of_publisher(options, code),
             Some(options) if path.starts_with("/config/") => of_config(options, code),
             _ if path.ends_with("/peek") => peek::reason(path, code),
+            _ if jobs::PATHS.contains(&path) => jobs::reason(path, code),
             _ if path == "/topic/home" => super::homes::reason(code),
             _ if path.starts_with("/dead") => dead_letters::reason(code),
             _ => of_fixed_limit(code),
@@ -51,7 +52,7 @@ impl Reasons for PortReasons {
     }
 
     fn is_in_body(&self, path: &str) -> bool {
-        WITH_REASON_IN_BODY.iter().any(|start| path.starts_with(start))
+        WITH_REASON_IN_BODY.iter().chain(&jobs::PATHS).any(|start| path.starts_with(start))
     }
 }
 

@@ -73,6 +73,8 @@ fn report(node: &Node, selection: &Selection) -> Report {
     }
     let consumed = queues.iter().filter(|queue| queue.consumers > 0).take(NAMES_MAX);
     let consumed = consumed.map(Queue::name).collect();
+    let oldest_due = oldest_due(&queues);
+    let down = down(registry, now.wall);
     let found = selection.apply(&mut queues);
     if let Selection::One { topic, channel } = selection {
         // The settings hold also for a queue that is too new to be measured.
@@ -98,7 +100,9 @@ fn report(node: &Node, selection: &Selection) -> Report {
         lacks_nodes: registry.replication().why_under_replicated(now.mono)
             == Some(Shortage::TooFewNodes),
         absent: absent(registry, now.mono),
-        down: down(registry, now.wall),
+        has_failed_over: !down.is_empty() && registry.replication().lock().core.are_all_served(),
+        down,
+        oldest_due,
         neighbours: node.peer_reports.backlogs().reports(now.mono),
         loading: node.peer_reports.backlogs().loading(now.mono),
         long_jobs: long_jobs(&topics, now.mono),
@@ -114,6 +118,12 @@ fn report(node: &Node, selection: &Selection) -> Report {
         queues,
         now: wall_ns(),
     }
+}
+
+fn oldest_due(queues: &[Queue]) -> std::collections::BTreeMap<String, u64> {
+    let mut late = Vec::from_iter(queues.iter().filter(|queue| queue.waiting > 0));
+    late.sort_by_key(|queue| std::cmp::Reverse(queue.oldest_due));
+    late.into_iter().take(NAMES_MAX).map(|queue| (queue.name(), queue.oldest_due)).collect()
 }
 
 fn protection(node: &Node) -> Protection {

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::rates::Rates;
+use super::trends::Trends;
 use crate::topic::{Meter, Reading};
 
 /// After messages have waited for so long, a burst counts as growth too: it may be one of many.
@@ -69,6 +70,7 @@ struct Watched {
     /// The dead letters since the last FIN, and the round that found the last of them.
     dead_in_a_row: (u64, Moment),
     rates: Rates,
+    trends: Trends,
     meter: Meter,
     /// Since when each of `gauge.blocked` has held its key.
     blocking_since: Vec<Moment>,
@@ -82,14 +84,17 @@ impl Watched {
         // Messages expire at a start too, before the first round.
         let mut rates = Rates::default();
         rates.update(&Gauge { expired: 0, ..gauge.clone() }, &gauge, now);
+        let mut trends = Trends::default();
+        trends.update(&Gauge::default(), &gauge, now);
         Self {
-            dead_in_a_row: (if gauge.finished == 0 { gauge.dead } else { 0 }, now),
+            dead_in_a_row: (if gauge.finished == 0 { gauge.dead - gauge.given_up } else { 0 }, now),
             gauge,
             waits_since: now,
             stands_since: now,
             has_retried: false,
             answered_at: None,
             rates,
+            trends,
             meter: Meter::default(),
             blocking_since,
             logged: None,
@@ -118,8 +123,19 @@ impl Watched {
         all.collect()
     }
 
-    /// Logs the first of them, unless the log has it. The key is left out, because it is a part of
-    /// the body.
+    /// The key that has most of the waiting messages, or so many that other keys wait too.
+    fn busy_key(&self) -> Option<Blocking> {
+        let longest = self.gauge.blocked.iter().max_by_key(|it| it.behind)?;
+        let is_busy = self.gauge.reads_no_further || longest.behind > self.gauge.waiting / 2;
+        is_busy.then(|| Blocking {
+            key: longest.key.clone(),
+            behind: longest.behind,
+            ..Blocking::default()
+        })
+    }
+
+    /// Logs the first blocking message, unless the log has it. The key is left out, because it is a
+    /// part of the body.
     fn log_blocked_key(&mut self, topic: &str, now: Moment) {
         let Some(Blocking { id, attempts, behind, .. }) = self.blocking(now).into_iter().next()
         else {
@@ -162,13 +178,16 @@ impl Watched {
         if before.in_flight > 0 && self.gauge.in_flight == 0 {
             self.answered_at = Some(now);
         }
+        let died =
+            (self.gauge.dead - self.gauge.given_up).saturating_sub(before.dead - before.given_up);
         if self.gauge.finished != before.finished {
             self.dead_in_a_row = (0, now);
-        } else if self.gauge.dead > before.dead {
+        } else if died > 0 {
             let earlier = self.dead_in_a_row(now);
-            self.dead_in_a_row = (earlier + self.gauge.dead - before.dead, now);
+            self.dead_in_a_row = (earlier + died, now);
         }
         self.rates.update(&before, &self.gauge, now);
+        self.trends.update(&before, &self.gauge, now);
         self.meter.update(&before, &self.gauge, now);
         self
     }
@@ -206,6 +225,8 @@ impl Watched {
         };
         let since = |moment| if gauge.waiting > 0 { now.mono.since(moment).as_secs() } else { 0 };
         let oldest = gauge.oldest.map_or(0, |at| age(at, now));
+        let lag = oldest.min(since(self.waits_since));
+        let (failed_attempts, good_attempts) = self.trends.failures(now.mono).unwrap_or_default();
         let blocking = self.blocking(now.mono);
         let failing =
             |(id, attempts)| Failing { id: MessageId::from_u64(id).to_string(), attempts };
@@ -217,7 +238,12 @@ impl Watched {
             deferred: gauge.deferred,
             consumers: gauge.consumers,
             oldest,
-            lag: oldest.min(since(self.waits_since)),
+            lag,
+            oldest_due: lag.max(gauge.oldest_undelayed.map_or(0, |at| age(at, now))),
+            failed_attempts,
+            good_attempts,
+            keeps_growing: self.trends.keeps_growing(),
+            busy_key: self.busy_key(),
             standstill: since(self.stands_since),
             rate_in: self.rates.received(),
             rate_out: self.rates.finished(),
@@ -351,7 +377,8 @@ impl Gauges {
             let channel = letter.channel.clone();
             let dead = own.waiting;
             let oldest = age(letter.died, now);
-            *own = Queue { topic, channel, dead, oldest, ..Queue::default() };
+            let dead_are_old = !measured.queues[0].trends.has_arrivals(now.mono);
+            *own = Queue { topic, channel, dead, dead_are_old, oldest, ..Queue::default() };
         }
         queues
     }

@@ -29,13 +29,14 @@ struct Permit {
     channels: Vec<Regex>,
     can_subscribe: bool,
     can_publish: bool,
+    can_cancel: bool,
 }
 
 /// A grant that cannot be used.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum BadGrant {
-    /// A permission other than `subscribe` and `publish`.
-    #[error("unknown permission {0:?}; expected subscribe or publish")]
+    /// A permission other than `subscribe`, `publish` and `cancel`.
+    #[error("unknown permission {0:?}; expected subscribe, publish or cancel")]
     Permission(String),
     /// An invalid regular expression, or one that needs too much memory.
     #[error(transparent)]
@@ -82,16 +83,24 @@ impl Permissions {
         let is_subscribe = verb == Verb::Sub;
         self.permits.iter().any(|permit| {
             let has_verb = if is_subscribe { permit.can_subscribe } else { permit.can_publish };
-            has_verb
-                && permit.topic.is_match(topic)
-                && permit.channels.iter().any(|pattern| pattern.is_match(channel))
+            has_verb && permit.covers(topic, channel)
         })
+    }
+
+    /// Whether the jobs of a channel may be found and cancelled by their publishers' ids.
+    pub fn allow_cancel(&self, topic: &str, channel: &str) -> bool {
+        self.permits.iter().any(|permit| permit.can_cancel && permit.covers(topic, channel))
     }
 }
 
 impl Permit {
+    fn covers(&self, topic: &str, channel: &str) -> bool {
+        self.topic.is_match(topic) && self.channels.iter().any(|it| it.is_match(channel))
+    }
+
     fn new(entry: &Authorization) -> Result<Self, BadGrant> {
-        let is_unknown = |word: &&String| !matches!(word.as_str(), "subscribe" | "publish");
+        let is_unknown =
+            |word: &&String| !matches!(word.as_str(), "subscribe" | "publish" | "cancel");
         if let Some(word) = entry.permissions.iter().find(is_unknown) {
             return Err(BadGrant::Permission(word.clone()));
         }
@@ -101,6 +110,7 @@ impl Permit {
             channels: entry.channels.iter().map(|text| pattern(text)).collect::<Result<_, _>>()?,
             can_subscribe: has("subscribe"),
             can_publish: has("publish"),
+            can_cancel: has("cancel"),
         })
     }
 }
@@ -203,7 +213,7 @@ mod tests {
     fn a_bad_word_or_pattern_spoils_the_grant_and_is_named_in_one_line() {
         let refused = |entry| Permissions::new(&grant(vec![entry])).unwrap_err().to_string();
         let admin = refused(entry("t", &[], &["publish", "admin"]));
-        assert_eq!(admin, "unknown permission \"admin\"; expected subscribe or publish");
+        assert_eq!(admin, "unknown permission \"admin\"; expected subscribe, publish or cancel");
         assert_eq!(refused(entry("(", &[], &BOTH)), "pattern \"(\": unclosed group");
         for text in ["[", "(?P<a", "a{2,1}", "*", "\\1", "(a){1000}{1000}{1000}"] {
             let reason = refused(entry("t", &[text], &BOTH));

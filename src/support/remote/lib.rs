@@ -6,6 +6,7 @@ pub mod change;
 pub mod down;
 pub mod fan_out;
 pub mod gateway;
+pub mod jobs;
 pub mod lookups;
 mod members;
 pub mod policy_effects;

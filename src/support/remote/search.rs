@@ -26,9 +26,10 @@ impl Progress {
         self.total.load(Ordering::Relaxed)
     }
 
-    fn advance(&self, from: &SearchDocument, to: &SearchDocument) {
-        self.total.fetch_add(to.total.saturating_sub(from.total), Ordering::Relaxed);
-        self.searched.fetch_add(to.searched.saturating_sub(from.searched), Ordering::Relaxed);
+    /// Takes both numbers from two successive answers of a node.
+    pub(crate) fn advance(&self, searched: [u64; 2], total: [u64; 2]) {
+        self.total.fetch_add(total[1].saturating_sub(total[0]), Ordering::Relaxed);
+        self.searched.fetch_add(searched[1].saturating_sub(searched[0]), Ordering::Relaxed);
     }
 }
 
@@ -48,8 +49,8 @@ pub async fn search_all(
             let mut last = SearchDocument { search: "new".to_owned(), ..SearchDocument::default() };
             while !last.search.is_empty() {
                 let path = format!("{path}&search={}", escaped(&last.search));
-                let next = servers.get(&node, &path).await?;
-                progress.advance(&last, &next);
+                let next: SearchDocument = servers.get(&node, &path).await?;
+                progress.advance([last.searched, next.searched], [last.total, next.total]);
                 last = next;
             }
             Ok(last)

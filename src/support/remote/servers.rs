@@ -41,7 +41,7 @@ pub struct Unanswered {
 
 impl Unanswered {
     /// An answer whose status is not 200.
-    fn of_answer(address: &str, answer: &Answer) -> Self {
+    pub fn of_answer(address: &str, answer: &Answer) -> Self {
         let reason = match read_go_json::<Refusal>(&answer.body) {
             Ok(Refusal { message: Some(message) }) => message,
             _ => format!("HTTP status {}: {}", answer.status, shown(&answer.body)),
@@ -50,7 +50,7 @@ impl Unanswered {
     }
 
     /// A request without an answer.
-    fn of_error(address: &str, error: &HttpError) -> Self {
+    pub fn of_error(address: &str, error: &HttpError) -> Self {
         Self { address: address.to_owned(), reason: error.cause(), status: None }
     }
 

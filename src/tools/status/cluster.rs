@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use grapevine_admin::health::{
-    Cause, Health, MissingNodes, NodeHealth, NodeState, TopicHome, Trouble,
+    Cause, Health, MissingNodes, NodeHealth, NodeState, SurveyedNode, TopicHome, Trouble,
 };
 use grapevine_protocol::documents::{Member, MembersDocument, StatsDocument};
 use serde::Serialize;
@@ -61,6 +61,8 @@ pub(super) struct ChannelStatus {
     pub(super) in_flight: i64,
     pub(super) deferred: i64,
     pub(super) clients: i64,
+    /// For how many seconds its oldest waiting message has been due.
+    pub(super) oldest_due: Option<u64>,
     /// Whether at least one node has paused it.
     pub(super) paused: bool,
     /// Number of nodes that have it.
@@ -132,6 +134,18 @@ pub(super) fn document(
         channels: channels(stats_by_node),
         homes: health.homes,
         disagreements,
+    }
+}
+
+/// Adds the ages from the nodes' reports, since statistics have none.
+pub(super) fn add_ages(channels: &mut [ChannelStatus], surveyed: &[SurveyedNode]) {
+    for row in channels.iter_mut().filter(|row| row.depth > 0) {
+        let name = match &row.channel {
+            Some(channel) => format!("{}/{channel}", row.topic),
+            None => row.topic.clone(),
+        };
+        let reports = surveyed.iter().filter_map(SurveyedNode::report);
+        row.oldest_due = reports.filter_map(|it| it.oldest_due.get(&name).copied()).max();
     }
 }
 

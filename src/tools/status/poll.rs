@@ -13,7 +13,9 @@ use grapevine_remote::gateway::refuse_gateway;
 use grapevine_remote::servers::Servers;
 use grapevine_remote::survey::{self, STATS};
 
-use super::cluster::{ClusterDocument, Disagreement, StatsByNode, disagreements, document};
+use super::cluster::{
+    ClusterDocument, Disagreement, StatsByNode, add_ages, disagreements, document,
+};
 use crate::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
 use crate::view::MembersAnswer;
 
@@ -62,7 +64,9 @@ pub(super) async fn poll(
     check_admitted(&surveyed).map_err(|denied| in_one_line(&denied))?;
     let health = Health::of(&surveyed, &survey::clock());
     let disagreements = persistent_disagreements(&servers, views, &asked, first, progress).await;
-    Ok(document(asked, health, &stats_by_node, disagreements))
+    let mut cluster = document(asked, health, &stats_by_node, disagreements);
+    add_ages(&mut cluster.channels, &surveyed);
+    Ok(cluster)
 }
 
 /// Asks `nodes` for their reports and statistics. Returns the views of members only: an nsqd that

@@ -116,7 +116,7 @@ fn sentences(troubles: &[&Trouble]) -> String {
     for of_kind in troubles[..troubles.len().min(TROUBLES_MAX)].chunk_by(is_alike) {
         text.extend(of_kind.iter().map(|it| plain(&it.text) + "\n"));
         if of_kind[0].level < Level::Notice
-            || matches!(of_kind[0].kind, Kind::Paused | Kind::Draining)
+            || matches!(of_kind[0].kind, Kind::Paused | Kind::Draining | Kind::UnevenHomes)
         {
             text += &format!("  {}\n", plain(&of_kind[0].advice));
         }
@@ -170,7 +170,8 @@ fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
 }
 
 fn channels(channels: &[ChannelStatus]) -> String {
-    let head = ["channel", "waiting", "in flight", "deferred", "connections", "nodes"];
+    let head =
+        ["channel", "waiting", "in flight", "deferred", "connections", "nodes", "oldest due"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for channel in channels {
         let name = match &channel.channel {
@@ -186,10 +187,15 @@ fn channels(channels: &[ChannelStatus]) -> String {
                 .map(grapevine_format::count),
         );
         row.push(channel.nodes.to_string());
+        row.push(
+            channel
+                .oldest_due
+                .map_or_else(|| "-".to_owned(), |it| lasted_briefly(it.cast_signed())),
+        );
         row.push(if channel.paused { "paused".to_owned() } else { String::new() });
         rows.push(row);
     }
-    table(&rows, |column| (1..6).contains(&column))
+    table(&rows, |column| (1..7).contains(&column))
 }
 
 fn homes(homes: &[TopicHome]) -> String {
@@ -250,6 +256,7 @@ mod tests {
                 channel: Some("c".to_owned()),
                 depth: 1_234,
                 paused: true,
+                oldest_due: Some(5_000),
                 nodes: 1,
                 ..ChannelStatus::default()
             }],
@@ -270,8 +277,8 @@ mod tests {
             "a:1   ok     1h 23m       2         3    1,234          0         0            1",
             "b:1   down        -       -         -        -          -         -            -  why",
             "",
-            "channel  waiting  in flight  deferred  connections  nodes",
-            "t/c        1,234          0         0            0      1  paused",
+            "channel  waiting  in flight  deferred  connections  nodes  oldest due",
+            "t/c        1,234          0         0            0      1      1h 23m  paused",
             "",
             "topic  served by (home)",
             "t      a:1",

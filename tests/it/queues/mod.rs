@@ -1,6 +1,7 @@
 //! What queues offer beyond NSQ: policies, order, dead letters and retention.
 
 mod consumers;
+mod incidents;
 mod old_replays;
 mod order;
 mod policies;

@@ -263,6 +263,9 @@ fn passed_back(answer: Answer) -> Response {
 
 /// The `wait` of a take. It is zero for other requests, and for a value that a node refuses.
 fn wait_of(request: &Parts) -> Duration {
+    if message::SEARCH_PATHS.contains(&request.uri.path()) {
+        return 2 * message::SEARCH_TIME_MAX;
+    }
     let query = request.uri.query().filter(|_| request.uri.path() == message::TAKE_PATH);
     let wait = Query::parse(query).ok().and_then(|query| go_duration(query.first("wait")?));
     wait.filter(|wait| *wait <= WAIT_MAX).unwrap_or_default()

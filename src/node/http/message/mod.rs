@@ -7,6 +7,7 @@
 
 mod answer;
 mod answered;
+mod cancel;
 mod leased;
 mod pass_on;
 mod reject;
@@ -26,6 +27,7 @@ use http::StatusCode;
 use http::request::Parts;
 
 pub(super) use self::answered::{Failure, INVALID_DELAY};
+pub(super) use self::cancel::SEARCH_TIME_MAX;
 pub(super) use self::take::abandoned::sent_now;
 use crate::Node;
 use crate::gateway::ANSWER_TIME_MAX;
@@ -36,7 +38,11 @@ const FINISH_PATH: &str = "/message/finish";
 pub(super) const REQUEUE_PATH: &str = "/message/requeue";
 const TOUCH_PATH: &str = "/message/touch";
 pub(super) const REJECT_PATH: &str = "/message/reject";
-pub(super) const PATHS: [&str; 5] = [TAKE_PATH, FINISH_PATH, REQUEUE_PATH, TOUCH_PATH, REJECT_PATH];
+const FIND_PATH: &str = "/message/find";
+const CANCEL_PATH: &str = "/message/cancel";
+pub(super) const SEARCH_PATHS: [&str; 2] = [FIND_PATH, CANCEL_PATH];
+pub(super) const PATHS: [&str; 7] =
+    [TAKE_PATH, FINISH_PATH, REQUEUE_PATH, TOUCH_PATH, REJECT_PATH, FIND_PATH, CANCEL_PATH];
 
 /// Most messages or receipts of one request.
 pub(super) const COUNT_MAX: usize = 100;
@@ -57,6 +63,9 @@ pub(super) fn api(node: Arc<Node>) -> Api {
     for path in [FINISH_PATH, REQUEUE_PATH, TOUCH_PATH, REJECT_PATH] {
         routes =
             routes.consume(path, answer::answer).single_valued(SingleValued::AllBut(&["receipt"]));
+    }
+    for path in SEARCH_PATHS {
+        routes = routes.consume(path, cancel::answer).single_valued(SingleValued::ALL);
     }
     routes.with_state(node)
 }

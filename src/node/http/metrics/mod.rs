@@ -80,10 +80,16 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     let help = "Log lines dropped because the reader of the log did not keep up.";
     page.metric("grapevine_log_dropped_lines_total", help)
         .add(&[], grapevine_process::logging::dropped_lines());
+    let help = "Always 1. The label has the value of -safety.";
+    page.metric("grapevine_safety_info", help)
+        .add(&[("safety", &node.options.safety.to_string())], 1);
+    let help = "The clock of this node, in seconds since the Unix epoch.";
+    page.metric("grapevine_clock_seconds", help).add(&[], grapevine_clock::wall_ns() as f64 / 1e9);
     let troubles = super::report::own_health(node).troubles.into_iter();
     write_troubles(&mut page, troubles.map(|it| (it.kind, it.topic, it.channel)));
     write_expiry(&mut page, &node.tls_files);
     topics::write(&mut page, registry, node.options.max_metrics_names, may_wait);
+    topics::write_ages(&mut page, registry, node.options.max_metrics_names);
     storage::write(&mut page, registry, may_wait);
     replication::write(&mut page, registry);
     cluster::write(&mut page, registry.cluster());

@@ -249,3 +249,17 @@ fn write_keys(page: &mut Exposition, topics: &[Measured], names_max: usize) {
         samples.add(&[("topic", topic), ("channel", &channel)], behind);
     }
 }
+
+/// If there are too many channels, those with the oldest messages are named.
+pub(super) fn write_ages(page: &mut Exposition, registry: &Registry, names_max: u64) {
+    let now = registry.now();
+    let topics = registry.all_topics();
+    let queues = topics.iter().flat_map(|topic| topic.gauges().queues(topic.name(), now));
+    let mut channels = Vec::from_iter(queues.filter(|it| !it.channel.is_empty() && it.dead == 0));
+    channels.sort_by_key(|it| std::cmp::Reverse(it.oldest_due));
+    let help = "Time for which the oldest waiting message has been due.";
+    let mut samples = page.metric("grapevine_channel_oldest_due_seconds", help);
+    for queue in channels.iter().take(names_max.try_into().unwrap_or(usize::MAX)) {
+        samples.add(&[("topic", &queue.topic), ("channel", &queue.channel)], queue.oldest_due);
+    }
+}

@@ -8,19 +8,19 @@ use grapevine_net::task;
 use parking_lot::Mutex;
 
 /// How long a search waits. Its command may have been interrupted.
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(15);
+pub(in crate::http) const PAUSE_MAX: Duration = Duration::from_secs(15);
 
-pub(super) struct Paused<T> {
+pub(in crate::http) struct Paused<T> {
     by_name: Arc<Mutex<BTreeMap<String, T>>>,
 }
 
 impl<T: Send + 'static> Paused<T> {
-    pub(super) fn new() -> Self {
+    pub(in crate::http) fn new() -> Self {
         Self { by_name: Arc::default() }
     }
 
     /// Keeps a search for [`PAUSE_MAX`], and returns its name.
-    pub(super) fn put(&self, search: T) -> String {
+    pub(in crate::http) fn put(&self, search: T) -> String {
         let name = format!("{:016x}", rand::random::<u64>());
         self.by_name.lock().insert(name.clone(), search);
         let by_name = Arc::clone(&self.by_name);
@@ -32,7 +32,7 @@ impl<T: Send + 'static> Paused<T> {
         name
     }
 
-    pub(super) fn take(&self, name: &str) -> Option<T> {
+    pub(in crate::http) fn take(&self, name: &str) -> Option<T> {
         self.by_name.lock().remove(name)
     }
 }

@@ -156,3 +156,26 @@ async fn every_counter_that_the_limits_of_gossip_name_is_an_event() {
         assert!(metrics["grapevine_gossip_events_total"].contains_key(&series), "{name}");
     }
 }
+
+#[test]
+fn every_error_and_warning_of_status_reaches_an_alert() {
+    use grapevine_admin::health::{Kind, Level};
+
+    let rules = include_str!("../../../../deploy/prometheus/grapevine.rules.yml");
+    let selectors = rules.split("grapevine_troubles{kind=").skip(1);
+    let named = Vec::from_iter(selectors.flat_map(|it| it.split('"').nth(1).unwrap().split('|')));
+    for kind in Kind::ALL.iter().filter(|kind| kind.level() < Level::Notice) {
+        // No single node sees these, so their alerts compare the nodes.
+        let has_alert = match kind {
+            Kind::Split => rules.contains("alert: GrapevineSplit"),
+            Kind::NoAnswer => rules.contains("alert: GrapevineTargetDown"),
+            Kind::Clock => rules.contains("alert: GrapevineClocksDiffer"),
+            Kind::ReplicasDiffer => rules.contains("alert: GrapevineReplicasDiffer"),
+            Kind::SafetyDiffers => rules.contains("alert: GrapevineSafetyDiffers"),
+            _ => named.contains(&kind.name()),
+        };
+        assert!(has_alert, "{} has no alert", kind.name());
+    }
+    assert!(named.iter().all(|name| Kind::ALL.iter().any(|kind| kind.name() == *name)));
+    assert_eq!(rules.matches("(job").count(), rules.matches("(job, namespace").count());
+}

@@ -61,6 +61,12 @@ impl Visitor {
         self.file.generation() != self.generation
     }
 
+    /// Whether the visitor may find and cancel the jobs of this channel.
+    pub fn may_cancel(&self, topic: &str, channel: &str) -> bool {
+        let client = self.secret.as_ref().and_then(|secret| self.file.find(secret.as_bytes()));
+        self.may_change || client.is_some_and(|it| it.permissions.allow_cancel(topic, channel))
+    }
+
     /// Whether a request that was let in to consume this channel may go on after a wait.
     pub fn may_still_consume(&self, topic: &str, channel: &str) -> bool {
         if !self.is_outdated() || self.file.everyone().allow(Need::Consume) {

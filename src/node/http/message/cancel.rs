@@ -1,0 +1,138 @@
+//! `POST /message/find` and `/message/cancel`, for the id that a publisher has given to its job.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use grapevine_broker::{JobAction, JobFilter};
+use grapevine_executor::Host as _;
+use grapevine_http::{ApiError, Outcome, Query, json};
+use grapevine_protocol::documents::MemberState;
+use grapevine_protocol::{ChannelName, TopicName, read_go_json};
+use grapevine_remote::fan_out::{Replies, Timeout, side_by_side};
+use grapevine_remote::jobs::{JobsDocument, JobsResult};
+use grapevine_remote::servers::{Unanswered, joined};
+use http::{StatusCode, Uri};
+
+use super::pass_on::other_nodes;
+use super::{Caller, FIND_PATH, FORBIDDEN, NODE_UNREACHABLE};
+use crate::Node;
+use crate::http::jobs::Running;
+use crate::lookup::api::topic_and_channel;
+
+/// The time that a node has for the search, and in which a request is repeated while jobs move.
+pub(in crate::http) const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
+
+const fn conflict(code: &'static str) -> ApiError {
+    ApiError { status: StatusCode::CONFLICT, code }
+}
+
+struct JobRequest {
+    node: Arc<Node>,
+    caller: Caller,
+    uri: Uri,
+    topic: TopicName,
+    channel: ChannelName,
+    job_id: Vec<u8>,
+}
+
+pub(super) async fn answer(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    uri: Uri,
+    query: Query,
+) -> Outcome {
+    let (topic, channel) = topic_and_channel(&query)?;
+    if caller.visitor.as_ref().is_some_and(|visitor| !visitor.may_cancel(&topic, &channel)) {
+        return Ok(FORBIDDEN.because("this needs the permission cancel for the channel"));
+    }
+    let Some(job_id) = query.first_bytes("job_id").filter(|id| !id.is_empty()) else {
+        let error = ApiError::bad_request("MISSING_ARG_JOB_ID");
+        return Ok(error.because("job_id takes the id with which the job was published"));
+    };
+    let request = JobRequest { node, caller, uri, topic, channel, job_id: job_id.to_vec() };
+    if request.filter().is_none() {
+        let error = ApiError::bad_request("NEEDS_ONCE");
+        return Ok(error.because("only a topic with the policy once stores the ids of its jobs"));
+    }
+    if query.first("scope").is_some() {
+        return Ok(json(&request.here().await?));
+    }
+
+    let request = Arc::new(request);
+    let result = JobsResult::gather(SEARCH_TIME_MAX, |_| Arc::clone(&request).everywhere()).await;
+    Ok(request.response(&result))
+}
+
+impl JobRequest {
+    fn only_finds(&self) -> bool {
+        self.uri.path() == FIND_PATH
+    }
+
+    fn filter(&self) -> Option<JobFilter> {
+        let extractor = self.node.registry.policies().key_extractor(&self.topic)?;
+        JobFilter::published_as(&self.job_id, Arc::new(extractor))
+    }
+
+    async fn here(&self) -> Result<JobsDocument, ApiError> {
+        let filter = self.filter().ok_or(ApiError::bad_request("NEEDS_ONCE"))?;
+        let queue = (&self.topic, self.channel.clone());
+        let running =
+            Running::begin(&self.node, queue, JobAction::Cancel, filter, self.only_finds());
+        Ok(running.await?.work_until(None).await?.0)
+    }
+
+    async fn at(self: Arc<Self>, address: String) -> Result<JobsDocument, Unanswered> {
+        let query = self.uri.query().unwrap_or_default();
+        let url = format!("http://{address}{}?scope=node&{query}", self.uri.path());
+        let answer = self.caller.ask(&self.node, &url, SEARCH_TIME_MAX).await;
+        let answer = answer.map_err(|error| Unanswered::of_error(&address, &error))?;
+        let document = read_go_json(&answer.body).ok().filter(|_| answer.status == 200);
+        document.ok_or_else(|| Unanswered::of_answer(&address, &answer))
+    }
+
+    async fn everywhere(self: Arc<Self>) -> Replies<JobsDocument> {
+        let others = Vec::from_iter(other_nodes(&self.node).into_values());
+        let asking = side_by_side(&others, Timeout::Full, |it| Arc::clone(&self).at(it));
+        let (mut replies, own) = tokio::join!(asking, self.here());
+        let address = "this node".to_owned();
+        let own = own.map_err(|error| Unanswered {
+            address: address.clone(),
+            reason: error.code.to_owned(),
+            status: Some(error.status.as_u16()),
+        });
+        replies.push((address, own));
+        replies
+    }
+
+    /// Whether so many nodes are away that they may have all replicas of the job.
+    fn may_be_out_of_reach(&self) -> bool {
+        let registry = &self.node.registry;
+        let members = registry.cluster().handle().members().into_iter();
+        let down = members.filter(|it| it.state == MemberState::Down).count();
+        let absent = registry.replication().absent_nodes(registry.clock().moment()).len();
+        down.max(absent) >= usize::from(registry.replica_target(&self.topic).factor)
+    }
+
+    fn response(&self, result: &JobsResult) -> axum::response::Response {
+        let JobsDocument { count, running, held_back, jobs, .. } = result.sum();
+        if self.only_finds() && !jobs.is_empty() {
+            json(&serde_json::json!({ "jobs": jobs }))
+        } else if running > 0 {
+            conflict("JOB_IS_RUNNING").because("a worker has the job")
+        } else if held_back > 0 {
+            conflict("TOPIC_IS_PAUSED").because("the paused topic holds the job back")
+        } else if !result.failures().is_empty() {
+            NODE_UNREACHABLE.because(&joined(result.failures()))
+        } else if count > 0 {
+            json(&serde_json::json!({ "cancelled": count, "jobs": jobs }))
+        } else if self.may_be_out_of_reach() {
+            NODE_UNREACHABLE.because("the job may be at a node that is down")
+        } else if result.nodes().is_empty() {
+            ApiError::not_found("CHANNEL_NOT_FOUND").because("no node has this channel")
+        } else {
+            let reason = "the job is finished, cancelled or a dead letter, or was never published";
+            ApiError::not_found("JOB_NOT_FOUND").because(reason)
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Carries out a retry or a cancellation at this node, and waits until the replicas know of it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_broker::JobChange;
+use grapevine_net::task;
+use grapevine_replication::Primaries;
+use tokio::time::{Instant, sleep};
+
+use super::Topic;
+
+/// Longest wait for the answers of the replicas.
+const CONFIRM_TIME_MAX: Duration = Duration::from_secs(2);
+const CONFIRM_CHECK_PERIOD: Duration = Duration::from_millis(1);
+
+/// A change that is under way.
+pub(crate) struct RunningChange {
+    topic: Arc<Topic>,
+    change: JobChange,
+    primaries: Option<Primaries>,
+}
+
+impl RunningChange {
+    pub(crate) fn new(topic: Arc<Topic>, change: JobChange) -> Self {
+        let primaries = topic.registry.replication().lock().core.primaries_of(&topic.name);
+        Self { topic, change, primaries }
+    }
+
+    pub(crate) const fn change(&self) -> &JobChange {
+        &self.change
+    }
+
+    /// Takes the next step.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub(crate) async fn step(mut self) -> io::Result<Self> {
+        self.topic.unlocked().await;
+        let stepping = task::blocking(move || {
+            self.topic.with(|core, now, wakes| self.change.step(core, now, wakes)).map(|()| self)
+        });
+        stepping.await.map_err(io::Error::other)?
+    }
+
+    /// Whether no job can have escaped the search by moving between nodes.
+    pub(crate) fn has_reached_all(&self) -> bool {
+        let replicator = &self.topic.registry.replication().lock().core;
+        let is_same = |before| replicator.has_same_primaries(&self.topic.name, before);
+        self.primaries.as_ref().is_some_and(is_same) && !self.change.has_met_export()
+    }
+
+    /// Saves the channel. Returns whether the replicas have confirmed its progress in time.
+    ///
+    /// # Errors
+    ///
+    /// The journal cannot be written.
+    pub(crate) async fn confirm(&self) -> io::Result<bool> {
+        self.topic.dead_letters().save_finished().await?;
+        let topic = Arc::clone(&self.topic);
+        task::blocking(move || topic.storage().sync_all()).await.map_err(io::Error::other)?;
+
+        let replication = self.topic.registry.replication();
+        let now = self.topic.now().mono;
+        let confirmation = replication.lock().core.confirm_progress(now, &self.topic.name);
+        replication.wake_driver();
+        let deadline = Instant::now() + CONFIRM_TIME_MAX;
+        while !replication.lock().core.is_confirmed(&confirmation) {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep(CONFIRM_CHECK_PERIOD).await;
+        }
+        Ok(true)
+    }
+}
