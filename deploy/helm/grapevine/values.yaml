@@ -1,8 +1,8 @@
-# Keys that also exist in NSQ's chart have the same meaning here.
+# Keys that also exist in NSQ's chart have the same meaning here. values.schema.json refuses unknown keys.
 
 image:
   repository: grapevine
-  # Empty: the version of the chart.
+  # Empty: the version of the chart. Quote a tag such as "1.0", which YAML would read as the number 1.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -13,7 +13,7 @@ commonLabels: {}
 clusterName: ""
 
 gossip:
-  # A secret whose `keys.toml` is from `grapevine key new`. Empty: the chart generates a key, which upgrades keep.
+  # A secret whose `keys.toml` is from `grapevine key new`. Empty: the chart generates a key once, and leaves it to you.
   # Name a secret if you apply the output of `helm template`, as Argo CD does: each run generates another key.
   existingSecret: ""
 
@@ -112,7 +112,7 @@ gateway:
   service:
     type: ClusterIP
     annotations: {}
-    # For the type NodePort, which requires the first one, because lookups return it.
+    # For the types LoadBalancer and NodePort. NodePort requires the first one, because lookups return it.
     tcpNodePort:
     httpNodePort:
 

@@ -9,14 +9,28 @@ auth: { existingSecret: clients }
 safety: power
 copies: { replicas: 3, minReplicas: 2 }
 zones: { spread: DoNotSchedule }
-nsqd: &pod
-  replicaCount: 5
-  extraArgs: [-log-level=warn]
+nsqd:
   broadcastAddress: podName
-  extraVolumes: [{ name: tls, secret: { secretName: tls } }]
-  extraVolumeMounts: [{ name: tls, mountPath: /tls }]
-  service: { type: NodePort, nodePort: 30171, annotations: { team: shop } }
+  service: { type: NodePort, annotations: { team: shop } }
   persistence: { storageClass: fast }
+  <<: &pod
+    replicaCount: 5
+    extraArgs: [-log-level=warn]
+    extraVolumes: [{ name: tls, secret: { secretName: tls } }]
+    extraVolumeMounts: [{ name: tls, mountPath: /tls }]
+    podAnnotations: { team: shop }
+    priorityClassName: high
+    serviceAccountName: queues
+    resources: { requests: { cpu: 500m, memory: 256Mi } }
+    nodeSelector: { disk: ssd }
+    tolerations: [{ key: queues, operator: Exists }]
+    affinity:
+      nodeAffinity:
+        requiredDuringSchedulingIgnoredDuringExecution:
+          nodeSelectorTerms: [{ matchExpressions: [{ key: queues, operator: Exists }] }]
+nsqadmin:
+  <<: *pod
+  service: { type: NodePort, nodePort: 30171, annotations: { team: shop } }
   basePath: /queues
   ingress:
     enabled: true
@@ -24,17 +38,6 @@ nsqd: &pod
     host: queues.example.org
     annotations: { team: shop }
     tls: [{ secretName: tls, hosts: [queues.example.org] }]
-  podAnnotations: { team: shop }
-  priorityClassName: high
-  serviceAccountName: queues
-  resources: { requests: { cpu: 500m, memory: 256Mi } }
-  nodeSelector: { disk: ssd }
-  tolerations: [{ key: queues, operator: Exists }]
-  affinity:
-    nodeAffinity:
-      requiredDuringSchedulingIgnoredDuringExecution:
-        nodeSelectorTerms: [{ matchExpressions: [{ key: queues, operator: Exists }] }]
-nsqadmin: *pod
 nsqlookupd: { fullnameOverride: lookup }
 gateway:
   service: { type: NodePort, tcpNodePort: 30155, httpNodePort: 30156, annotations: { team: shop } }

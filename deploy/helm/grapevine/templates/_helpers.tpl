@@ -16,6 +16,11 @@ app.kubernetes.io/component: {{ last . }}
 {{/* Takes (list $ "nsqd"). */}}
 {{- define "grapevine.labels" -}}
 {{- $root := first . -}}
+{{- range $label, $value := include "grapevine.selector" . | fromYaml }}
+{{- if ne $value (dig $label $value ($root.Values.commonLabels | default dict)) }}
+{{- fail (printf "commonLabels cannot change %s, because the services select pods by it" $label) }}
+{{- end }}
+{{- end -}}
 {{ include "grapevine.selector" . }}
 app.kubernetes.io/version: {{ $root.Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ $root.Release.Service }}
@@ -64,12 +69,6 @@ The values `tls` and `auth` as YAML, with what follows from them. The defaults a
 {{- $required := dig "tls" "required" true $values | toString }}
 {{- $policy := dig "tls" "clientAuthPolicy" "" $values }}
 {{- $auth := dig "auth" "existingSecret" "" $values }}
-{{- if not (has $required (list "true" "tcp-https" "false")) }}
-{{- fail "tls.required must be true, tcp-https or false" }}
-{{- end }}
-{{- if not (has $policy (list "" "require" "require-verify")) }}
-{{- fail "tls.clientAuthPolicy must be require-verify, require or empty" }}
-{{- end }}
 {{- if and $policy (not $tls) }}
 {{- fail "tls.clientAuthPolicy needs tls.existingSecret" }}
 {{- end }}
@@ -82,7 +81,7 @@ clientAuthPolicy: {{ quote $policy }}
 mayHaveTLS: {{ or (ne $tls "") (regexMatch "(^| )--?(tls-cert|config)[= ]" (join " " .Values.nsqd.extraArgs)) }}
 needsHTTPS: {{ and (ne $tls "") (eq $required "true") }}
 authSecret: {{ quote $auth }}
-hasRoles: {{ and (ne $auth "") (eq (dig "auth" "http" true $values | toString) "true") }}
+hasRoles: {{ and (ne $auth "") (dig "auth" "http" true $values) }}
 {{- end }}
 
 {{/* The value of -broadcast-address. A certificate cannot list the future IP addresses of pods. */}}
@@ -91,9 +90,25 @@ hasRoles: {{ and (ne $auth "") (eq (dig "auth" "http" true $values | toString) "
 {{- $kind := .Values.nsqd.broadcastAddress | default (ternary "podName" "podIP" $mayHaveTLS) }}
 {{- if eq $kind "podIP" -}}
 $(POD_IP)
-{{- else if eq $kind "podName" -}}
+{{- else -}}
 $(POD_NAME).{{ include "grapevine.name" (list . "nsqd") }}-headless.{{ .Release.Namespace }}.svc
-{{- else }}
-{{- fail "nsqd.broadcastAddress must be podIP, podName or empty" }}
 {{- end }}
+{{- end }}
+
+{{/*
+Not empty if this revision must still contain the generated secret. Charts up to 0.4.0 had it in every revision, and Helm
+deletes what an upgrade leaves out, unless the live object has the policy `keep`. So one more revision adds that policy.
+
+A secret that was created anew has lost its annotations. The headless service therefore records that the secret has
+left the release. The StatefulSet cannot, because it is deleted to grow the volumes.
+*/}}
+{{- define "grapevine.keyIsInRelease" -}}
+{{- $secret := lookup "v1" "Secret" .Release.Namespace (include "grapevine.name" (list . "gossip")) }}
+{{- $service := lookup "v1" "Service" .Release.Namespace (print (include "grapevine.name" (list . "nsqd")) "-headless") }}
+{{- $isKept := eq (dig "metadata" "annotations" "helm.sh/resource-policy" "" $secret) "keep" }}
+{{- $hasLeft := dig "metadata" "annotations" "grapevine/gossip-key" "" $service }}
+{{- $hasOurLabel := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $secret) "grapevine" }}
+{{- $isOfRelease := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $secret) .Release.Name }}
+{{- $isGenerated := or (not .Values.gossip.existingSecret) (and $hasOurLabel $isOfRelease) }}
+{{- if and .Release.IsUpgrade $secret $isGenerated (not $isKept) (not $hasLeft) }}true{{ end }}
 {{- end }}

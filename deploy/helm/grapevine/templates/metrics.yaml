@@ -1,9 +1,13 @@
+{{- include "grapevine.normalize" . }}
 {{- $name := include "grapevine.name" (list . "nsqd") }}
 {{- $labels := include "grapevine.labels" (list . "metrics") | fromYaml }}
 {{- $security := include "grapevine.security" . | fromYaml }}
 {{- with .Values.metrics.serviceMonitor }}
 {{- if .enabled }}
 {{- $scheme := .scheme | default (ternary "https" "http" (ne $security.tlsSecret "")) | lower }}
+{{- if and (eq $scheme "https") (not $security.mayHaveTLS) }}
+{{- fail "metrics.serviceMonitor.scheme is https, but the nodes have no TLS; set tls.existingSecret" }}
+{{- end }}
 {{- $access := dict }}
 {{- if and $security.tlsSecret (eq $scheme "https") }}
 {{- /* Prometheus dials the addresses of pods. They share one certificate, so one name verifies them all. */}}
@@ -31,8 +35,8 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ $name }}
-  namespace: {{ .namespace | default $.Release.Namespace }}
+  name: {{ quote $name }}
+  namespace: {{ .namespace | default $.Release.Namespace | quote }}
   labels: {{- merge dict (.labels | default dict) $labels | toYaml | nindent 4 }}
 spec:
   {{- with .jobLabel }}
@@ -63,8 +67,8 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ $name }}
-  namespace: {{ .namespace | default $.Release.Namespace }}
+  name: {{ quote $name }}
+  namespace: {{ .namespace | default $.Release.Namespace | quote }}
   labels: {{- merge dict (.labels | default dict) $labels | toYaml | nindent 4 }}
 spec: {{- $.Files.Get "rules.yml" | fromYaml | toYaml | nindent 2 }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "grapevine.normalize" . }}
 {{- $name := include "grapevine.name" (list . "nsqadmin") }}
 {{- $admin := .Values.nsqadmin }}
 {{- $security := include "grapevine.security" . | fromYaml }}
@@ -21,7 +22,7 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ $name }}
+  name: {{ quote $name }}
   labels: {{- include "grapevine.labels" (list . "nsqadmin") | nindent 4 }}
 spec:
   replicas: {{ $admin.replicaCount }}
@@ -75,7 +76,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}
+  name: {{ quote $name }}
   labels: {{- include "grapevine.labels" (list . "nsqadmin") | nindent 4 }}
   {{- with $admin.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -85,9 +86,9 @@ spec:
   selector: {{- include "grapevine.selector" (list . "nsqadmin") | nindent 4 }}
   ports:
     - name: http
-      port: {{ $admin.service.port }}
+      port: {{ required "nsqadmin.service.port is missing" $admin.service.port }}
       targetPort: http
-      {{- if and (eq $admin.service.type "NodePort") $admin.service.nodePort }}
+      {{- if and (has $admin.service.type (list "NodePort" "LoadBalancer")) $admin.service.nodePort }}
       nodePort: {{ $admin.service.nodePort }}
       {{- end }}
 {{- if $admin.ingress.enabled }}
@@ -95,14 +96,14 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  name: {{ $name }}
+  name: {{ quote $name }}
   labels: {{- include "grapevine.labels" (list . "nsqadmin") | nindent 4 }}
   {{- with $admin.ingress.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
   {{- with $admin.ingress.ingressClassName }}
-  ingressClassName: {{ . }}
+  ingressClassName: {{ quote . }}
   {{- end }}
   {{- with $admin.ingress.tls }}
   tls: {{- toYaml . | nindent 4 }}
@@ -113,7 +114,7 @@ spec:
           - path: {{ $admin.basePath }}
             pathType: Prefix
             backend:
-              service: { name: {{ $name }}, port: { name: http } }
+              service: { name: {{ quote $name }}, port: { name: http } }
       {{- with $admin.ingress.host }}
       host: {{ quote . }}
       {{- end }}

@@ -1,14 +1,15 @@
+{{- include "grapevine.normalize" . }}
 {{- $name := include "grapevine.name" (list . "nsqd") }}
 {{- $nsqd := .Values.nsqd }}
 {{- $security := include "grapevine.security" . | fromYaml }}
 {{- $copies := min .Values.copies.replicas (max $nsqd.replicaCount 1) }}
 {{- $minReplicas := int64 .Values.copies.minReplicas }}
 {{- $safety := .Values.safety | default "" }}
-{{- if not (has $safety (list "" "process" "machine" "power")) }}
-{{- fail "safety must be process, machine or power" }}
-{{- else if has $safety (list "machine" "power") }}
+{{- if has $safety (list "machine" "power") }}
 {{- $minReplicas = max $minReplicas 2 }}
 {{- $copies = max .Values.copies.replicas $minReplicas }}
+{{- else if lt $minReplicas 1 }}
+{{- fail "copies.minReplicas must be at least 1" }}
 {{- else if gt $minReplicas $copies }}
 {{- fail "copies.minReplicas is above copies.replicas or nsqd.replicaCount: every publish would fail" }}
 {{- end }}
@@ -23,7 +24,7 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ quote $name }}
   labels: {{- include "grapevine.labels" (list . "nsqd") | nindent 4 }}
 spec:
   serviceName: {{ $name }}-headless
@@ -63,7 +64,8 @@ spec:
           command: [/nsqd]
           args:
             - -data-path=/data
-            - -cluster-name={{ .Values.clusterName | default (printf "%s.%s" .Release.Namespace .Release.Name) }}
+            {{- $clusterName := .Values.clusterName | default (printf "%s.%s" .Release.Namespace .Release.Name) }}
+            - {{ print "-cluster-name=" $clusterName | quote }}
             - -gossip-seed-address={{ $name }}-headless:4162
             - -gossip-advertise-address=$(POD_IP)
             - -gossip-key-file=/keys/keys.toml
@@ -100,7 +102,10 @@ spec:
             - -gateway-http-address=:4156
             {{- with .Values.gateway.service }}
             {{- if eq .type "NodePort" }}
-            - -gateway-broadcast-tcp-port={{ required "a NodePort needs gateway.service.tcpNodePort" .tcpNodePort }}
+            {{- if not (int .tcpNodePort) }}
+            {{- fail "a NodePort needs gateway.service.tcpNodePort" }}
+            {{- end }}
+            - -gateway-broadcast-tcp-port={{ .tcpNodePort }}
             {{- end }}
             {{- end }}
             {{- end }}
@@ -165,7 +170,7 @@ spec:
       volumes:
         - name: keys
           secret:
-            secretName: {{ .Values.gossip.existingSecret | default (include "grapevine.name" (list . "gossip")) }}
+            secretName: {{ .Values.gossip.existingSecret | default (include "grapevine.name" (list . "gossip")) | quote }}
             defaultMode: 0440
         {{- with $security.tlsSecret }}
         - name: secret-tls
@@ -193,7 +198,7 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ quote .size }}
+            storage: {{ required "nsqd.persistence.size is missing" .size | quote }}
   {{- end }}
   {{- end }}
 {{- if $nsqd.podDisruptionBudget.enabled }}
@@ -201,10 +206,11 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $name }}
+  name: {{ quote $name }}
   labels: {{- include "grapevine.labels" (list . "nsqd") | nindent 4 }}
 spec:
-  maxUnavailable: {{ $nsqd.podDisruptionBudget.maxUnavailable }}
+  {{- $limit := $nsqd.podDisruptionBudget.maxUnavailable }}
+  maxUnavailable: {{ required "nsqd.podDisruptionBudget.maxUnavailable is missing" $limit }}
   selector:
     matchLabels: {{- include "grapevine.selector" (list . "nsqd") | nindent 6 }}
 {{- end }}

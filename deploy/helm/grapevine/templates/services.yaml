@@ -1,3 +1,4 @@
+{{- include "grapevine.normalize" . }}
 {{- $security := include "grapevine.security" . | fromYaml }}
 {{- $nodes := include "grapevine.selector" (list . "nsqd") }}
 # Names for the nodes, and the seed of their gossip.
@@ -6,6 +7,9 @@ kind: Service
 metadata:
   name: {{ include "grapevine.name" (list . "nsqd") }}-headless
   labels: {{- include "grapevine.labels" (list . "headless") | nindent 4 }}
+  {{- if not (include "grapevine.keyIsInRelease" .) }}
+  annotations: { grapevine/gossip-key: outside-release }
+  {{- end }}
 spec:
   clusterIP: None
   selector: {{- $nodes | nindent 4 }}
@@ -25,7 +29,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "grapevine.name" (list . "nsqlookupd") }}
+  name: {{ include "grapevine.name" (list . "nsqlookupd") | quote }}
   labels: {{- include "grapevine.labels" (list . "nsqlookupd") | nindent 4 }}
 spec:
   clusterIP: None
@@ -45,7 +49,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "grapevine.name" (list . "nsqd") }}
+  name: {{ include "grapevine.name" (list . "nsqd") | quote }}
   labels: {{- include "grapevine.labels" (list . "nsqd") | nindent 4 }}
   {{- with .Values.nsqd.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -62,12 +66,13 @@ spec:
 {{- end }}
 {{- if .Values.gateway.enabled }}
 {{- $service := .Values.gateway.service }}
+{{- $hasNodePorts := has $service.type (list "NodePort" "LoadBalancer") }}
 ---
 # The messages of all nodes at one address.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "grapevine.name" (list . "gateway") }}
+  name: {{ include "grapevine.name" (list . "gateway") | quote }}
   labels: {{- include "grapevine.labels" (list . "gateway") | nindent 4 }}
   {{- with $service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -78,12 +83,12 @@ spec:
   ports:
     - name: tcp
       port: 4155
-      {{- if eq $service.type "NodePort" }}
+      {{- if and $hasNodePorts $service.tcpNodePort }}
       nodePort: {{ $service.tcpNodePort }}
       {{- end }}
     - name: http
       port: 4156
-      {{- if and (eq $service.type "NodePort") $service.httpNodePort }}
+      {{- if and $hasNodePorts $service.httpNodePort }}
       nodePort: {{ $service.httpNodePort }}
       {{- end }}
 {{- end }}
