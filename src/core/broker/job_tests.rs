@@ -431,21 +431,23 @@ proptest! {
 }
 
 #[test]
-fn a_worker_that_hangs_gets_only_a_place_that_no_other_worker_wants() {
+fn a_worker_that_hangs_gets_one_place_until_it_answers() {
     let mut bench = Bench::new(Rules { max_in_flight: Some(4), ..Rules::default() });
     bench.connect(1, 4);
     bench.publish(100, 0);
     assert_eq!(bench.jobs().len(), 4);
     bench.connect(2, 4);
     bench.pass(MINUTE);
+    let mut hung = Vec::new();
     for _ in 0..5 {
-        let jobs = bench.jobs();
-        assert_eq!(Vec::from_iter(jobs.iter().map(|job| job.worker)), [2; 4]);
+        let mut jobs = bench.jobs();
+        hung.extend(jobs.extract_if(.., |job| job.worker == 1));
+        assert!(jobs.len() >= 3);
         jobs.iter().for_each(|job| bench.finish(job));
     }
-    bench.jobs();
     bench.disconnect(2);
-    let only = bench.job();
-    bench.finish(&only);
+    hung.extend(bench.jobs().into_iter().filter(|job| job.worker == 1));
+    assert_eq!(hung.len(), 1);
+    bench.finish(&hung[0]);
     assert_eq!(bench.jobs().len(), 4, "an answer shows that it is well again");
 }

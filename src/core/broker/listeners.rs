@@ -121,7 +121,7 @@ impl Listeners {
         self.places.remove(&id).and_then(|place| self.queue.remove(&place)).is_some()
     }
 
-    /// Returns whether a listener must hear of a message now, while `uncovered` ones have no credit.
+    /// Whether a listener must hear of a message now, while `uncovered` ones have no credit.
     pub(crate) fn takes_notification(&mut self, id: ConsumerId, uncovered: u64) -> bool {
         let is_due = self.invited.take_if(|it| *it == id).is_some()
             || uncovered > self.searches.len() as u64

@@ -119,10 +119,7 @@ impl Channel {
         self.review_canaries(wakes);
         result?;
         let left = self.waiting();
-        let skips_wake = mutant!(SkipsWakeOnFreePlace) && self.has_throttle();
-        if left > 0 && !self.consumers.has_woken() && !skips_wake {
-            self.wake_for(left, wakes);
-        }
+        self.pass_wake_on(left, wakes);
         let has_more = is_ready && self.consumers.has_share(rank, self.waiting_for(consumer));
         if self.pending.first_ready().is_none() && self.consumers.restore_ranks() {
             // Nobody has woken the held consumers for the other messages.
@@ -130,6 +127,14 @@ impl Channel {
         }
         self.review_searches(wakes);
         Ok(Pulled { count, fresh, has_more, is_ready, is_isolated })
+    }
+
+    /// Wakes other consumers for the messages that a pull has `left`.
+    fn pass_wake_on(&mut self, left: u64, wakes: &mut Wakes) {
+        let skips_wake = mutant!(SkipsWakeOnFreePlace) && self.has_throttle();
+        if left > 0 && !self.consumers.has_woken() && !skips_wake {
+            self.wake_for(left, wakes);
+        }
     }
 
     /// How many more messages a consumer may have now.

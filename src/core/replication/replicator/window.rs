@@ -1,7 +1,7 @@
 //! Limits the records that are on their way to one node.
 //!
 //! Records go in groups. Small groups wait for each other, so that frames are few and large under
-//! load. Large ones are limited by their bytes, so that a long round trip does not limit their rate.
+//! load. Large ones are limited by their bytes, so that a long round trip does not slow them.
 //!
 //! Repairs share the connection with publishes. Their window grows only while the round trip stays
 //! near that of an empty connection, so they fill no queue in front of a publish. LEDBAT (RFC 6817)
@@ -95,13 +95,15 @@ impl Window {
 
     fn adjust_repair_window(&mut self, group: &Group, round_trip: Duration) {
         // The path may have changed, so each nearly empty connection gives a new base.
-        if group.repairs_ahead < REPAIR_WINDOW_MIN || round_trip < self.base_round_trip {
+        let is_smallest =
+            self.repair_window == REPAIR_WINDOW_MIN && group.repairs_ahead < REPAIR_WINDOW_MIN;
+        if group.repairs_ahead == 0 || is_smallest || round_trip < self.base_round_trip {
             self.base_round_trip = round_trip;
         }
         if round_trip > self.base_round_trip * 5 / 4 + JITTER {
             self.repair_window = self.repair_window.saturating_sub(group.bytes / 2);
         } else if group.repairs_ahead + group.bytes >= self.repair_window / 2 {
-            self.repair_window += group.bytes;
+            self.repair_window += group.bytes / 4;
         }
         self.repair_window = self.repair_window.clamp(REPAIR_WINDOW_MIN, REPAIR_WINDOW_MAX);
     }

@@ -26,7 +26,7 @@ use crate::http::message::{Caller, REQUEUE_PATH, TAKE_PATH, receipt_parameters};
 /// down.
 pub(super) const SILENT_NODE_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a request listens at another node. A connection that has died silently is replaced then.
+/// How long a request listens at another node. This replaces a connection that has died.
 const LISTEN_TIME: Duration = Duration::from_secs(30);
 
 /// A channel at another node, for one caller.
