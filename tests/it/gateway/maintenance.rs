@@ -123,9 +123,9 @@ fn a_message_that_stays_at_a_stopping_node_can_be_rejected_while_that_waits() {
     let (id, ..) = worker.message();
     cluster.nodes[0].signal(Signal::TERM);
     eventually("it waits", || cluster.nodes[0].log().contains("waiting for running jobs"));
+    assert_says(&cluster.nodes[1], "status", 0, "stopping");
     cluster.nodes[1].post_ok(&format!("/message/reject?topic=t&channel=c&id={id}"), b"");
     assert_eq!(cluster.nodes[0].get("/ready").status, 503);
-    assert_says(&cluster.nodes[1], "status", 0, "stopping");
 }
 
 #[test]

@@ -138,6 +138,10 @@ fn old_replicas_are_a_trouble_and_hold_up_a_drain_until_they_are_delivered() {
     wait_for_replicas(old, "first");
     old.create_channel("t", "c");
     old.post_ok("/pub?topic=t", b"kept");
+    eventually("it has saved the address by which a new node replaces the other one", || {
+        let saved = std::fs::read_to_string(old.data_path().join("expected-nodes"));
+        saved.is_ok_and(|text| text.contains(&wiped.http()))
+    });
     old.kill();
     wiped.kill();
     std::fs::write(old.data_path().join("last-alive"), "1").expect("it last ran in 1970");
