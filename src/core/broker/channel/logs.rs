@@ -60,7 +60,9 @@ impl Channel {
         let mut pending = publish.pending.clone();
         let mut due = publish.due.after_step(now);
         let seq = pending.position.seq;
-        if cursor.elsewhere.contains(seq) || cursor.kept.contains(seq) {
+        // A jump means that it was cancelled before the channel had found it.
+        if cursor.elsewhere.contains(seq) || cursor.kept.contains(seq) || cursor.jumps.contains(seq)
+        {
             return;
         }
         if let Some(prior) = cursor.prior_attempts.remove(&pending.position.seq) {

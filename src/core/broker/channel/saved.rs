@@ -278,10 +278,6 @@ impl Channel {
         }
         let from = saved.known_end.max(cursor.deferred_from);
         for publish in deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq) {
-            // It was cancelled before the channel had found it.
-            if cursor.jumps.contains(publish.pending.position.seq) {
-                continue;
-            }
             if id.is_chapter()
                 || !self.compacted_ids.contains(&CompactedId::new(id, publish.pending.id))
             {

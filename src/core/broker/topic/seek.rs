@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{ChapterName, Disk, LogId, Position, Ranges, Record, ReplayMark};
+use grapevine_storage::{ChapterName, Disk, Jump, LogId, Position, Ranges, Record, ReplayMark};
 
 use crate::Channel;
 use crate::chapter::{ChapterInfo, Role};
@@ -389,8 +389,14 @@ impl ChannelCursor {
     pub(crate) fn go_to(&mut self, step: &Step) {
         self.new_from = self.new_from.max(self.next);
         self.end = step.end;
+        // Jobs that were cancelled before the target are no part of the replay.
+        let earlier = self.jumps.iter().filter(|jump| jump.at < step.target.seq);
+        let earlier =
+            earlier.map(|jump| Jump { at: jump.at, to: jump.to.min(step.target) }).collect();
         self.skip_all();
         self.next = step.to;
+        self.jumps = earlier;
+        self.take_jumps();
         self.deferred_from = step.end;
         self.deferred_until = step.kept_until;
         self.reported_until = self.reported_until.min(step.to.seq);
