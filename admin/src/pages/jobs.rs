@@ -43,7 +43,10 @@ pub fn change_jobs(
     };
     let count = counts.again + counts.dropped;
     let yes = &format!("{verb} {}", counted(count, "job"));
-    let title = format!("{yes} of {topic} / {channel}?");
+    let title = match count {
+        0 => format!("{topic} / {channel} has no such jobs"),
+        _ => format!("{yes} of {topic} / {channel}?"),
+    };
     let fields = &[("action", action.name()), ("contains", filter.contains), ("id", filter.id)];
     let body = html! {
         h1 { (title) }

@@ -9,6 +9,7 @@ use grapevine_broker::{JobAction, JobChange, JobFilter, LISTED_JOBS_MAX};
 use grapevine_http::{Api, ApiError, Outcome, Query, Routes, SingleValued, json};
 use grapevine_protocol::{ChannelName, MessageId, TopicName};
 use grapevine_remote::jobs::{JobView, JobsDocument};
+use grapevine_storage::ChapterName;
 use http::Method;
 use http::request::Parts;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -18,6 +19,7 @@ use tracing::error;
 use super::peek::paused::Paused;
 use super::peek::{self, SEARCHES_MAX, STATES, TURN_TIME, message_id};
 use super::publish::EXITING;
+use super::topics::{CHANNEL_NOT_FOUND, TOPIC_NOT_FOUND};
 use crate::Node;
 use crate::lookup::api::topic_and_channel;
 use crate::topic::job_changes::RunningChange;
@@ -39,6 +41,7 @@ struct Changes {
 pub(super) struct Running {
     running: RunningChange,
     is_dry_run: bool,
+    lacks_channel: bool,
     _permit: SemaphorePermit<'static>,
 }
 
@@ -75,7 +78,11 @@ async fn answer(State(all): State<Arc<Changes>>, query: Query, request: Parts) -
 
     let running = match query.first("search") {
         None | Some("new") => {
-            Running::begin(&all.node, (&topic, channel), action, filter, is_dry_run).await?
+            let begun = Running::begin(&all.node, (&topic, channel), action, filter, is_dry_run);
+            match begun.await {
+                Ok(running) => running,
+                Err(error) => return Ok(json(&without_queue(&all.node, &topic, error)?)),
+            }
         }
         Some(name) => all.paused.take(name).ok_or(ApiError::not_found("SEARCH_NOT_FOUND"))?,
     };
@@ -113,16 +120,16 @@ impl Running {
         is_dry_run: bool,
     ) -> Result<Self, ApiError> {
         let permit = PERMITS.acquire().await.map_err(|_| EXITING)?;
-        let topic = node
-            .registry
-            .existing_topic(name)
-            .ok_or_else(|| absence(node, name, "TOPIC_NOT_FOUND"))?;
+        let topic = node.registry.existing_topic(name).ok_or(TOPIC_NOT_FOUND)?;
         topic.unlocked().await;
-        if !topic.channels().contains(&channel) {
-            return Err(absence(node, name, "CHANNEL_NOT_FOUND"));
+        let change = JobChange::new(channel.clone(), action, filter, is_dry_run);
+        let running = RunningChange::new(Arc::clone(&topic), change);
+        // This comes second, because a chapter that is added brings its channels.
+        let lacks_channel = !topic.channels().contains(&channel);
+        if lacks_channel && running.unfinished_chapters().next().is_none() {
+            return Err(CHANNEL_NOT_FOUND);
         }
-        let change = JobChange::new(channel, action, filter, is_dry_run);
-        Ok(Self { running: RunningChange::new(topic, change), is_dry_run, _permit: permit })
+        Ok(Self { running, is_dry_run, lacks_channel, _permit: permit })
     }
 
     /// Works until that time, or to the end. Returns the result so far, and itself if work is left.
@@ -148,16 +155,40 @@ impl Running {
             due: seen.due,
         });
         let complete = is_confirmed && self.running.has_reached_all();
-        Ok((JobsDocument { jobs: jobs.collect(), complete, ..counts_of(change) }, None))
+        let document = JobsDocument {
+            jobs: jobs.collect(),
+            complete,
+            lacks_channel: self.lacks_channel,
+            searched_chapters: names(self.running.searched_chapters()),
+            unfinished_chapters: names(self.running.unfinished_chapters()),
+            ..counts_of(change)
+        };
+        Ok((document, None))
     }
 }
 
-/// The error of a node that lacks the queue. It may be about to get it by a failover.
-fn absence(node: &Node, topic: &TopicName, code: &'static str) -> ApiError {
-    match node.registry.replication().lock().core.primaries_of(topic) {
-        Some(_) => ApiError::not_found(code),
-        None => ApiError::unavailable("JOBS_ARE_MOVING"),
+/// The answer of a node that lacks the queue. It may still have replicas of its jobs.
+pub(super) fn without_queue(
+    node: &Node,
+    name: &TopicName,
+    error: ApiError,
+) -> Result<JobsDocument, ApiError> {
+    let primaries = node.registry.replication().lock().core.primaries_of(name);
+    let lacking = JobsDocument { lacks_channel: true, ..JobsDocument::default() };
+    let Some(primaries) = primaries else { return Ok(lacking) };
+    if primaries.unfinished().is_empty() {
+        return Err(error);
     }
+    Ok(JobsDocument {
+        complete: true,
+        searched_chapters: names(&primaries.searchable(|_| false)),
+        unfinished_chapters: names(primaries.unfinished()),
+        ..lacking
+    })
+}
+
+fn names<'a>(chapters: impl IntoIterator<Item = &'a ChapterName>) -> Vec<String> {
+    chapters.into_iter().map(ToString::to_string).collect()
 }
 
 fn counts_of(change: &JobChange) -> JobsDocument {

@@ -4,9 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::JobChange;
+use grapevine_broker::{JobChange, Role};
 use grapevine_net::task;
 use grapevine_replication::Primaries;
+use grapevine_storage::ChapterName;
 use tokio::time::{Instant, sleep};
 
 use super::Topic;
@@ -20,12 +21,23 @@ pub(crate) struct RunningChange {
     topic: Arc<Topic>,
     change: JobChange,
     primaries: Option<Primaries>,
+    searched: Vec<ChapterName>,
 }
 
 impl RunningChange {
     pub(crate) fn new(topic: Arc<Topic>, change: JobChange) -> Self {
         let primaries = topic.registry.replication().lock().core.primaries_of(&topic.name);
-        Self { topic, change, primaries }
+        let is_added = |name| matches!(topic.core.lock().chapter(name), Some((_, Role::Primary)));
+        let searched = primaries.as_ref().map(|it| it.searchable(is_added)).unwrap_or_default();
+        Self { topic, change, primaries, searched }
+    }
+
+    pub(crate) fn searched_chapters(&self) -> &[ChapterName] {
+        &self.searched
+    }
+
+    pub(crate) fn unfinished_chapters(&self) -> impl Iterator<Item = &ChapterName> {
+        self.primaries.iter().flat_map(Primaries::unfinished)
     }
 
     pub(crate) const fn change(&self) -> &JobChange {
@@ -45,7 +57,7 @@ impl RunningChange {
         stepping.await.map_err(io::Error::other)?
     }
 
-    /// Whether no job can have escaped the search by moving between nodes.
+    /// Whether this node knows of no job that has moved during the search.
     pub(crate) fn has_reached_all(&self) -> bool {
         let replicator = &self.topic.registry.replication().lock().core;
         let is_same = |before| replicator.has_same_primaries(&self.topic.name, before);

@@ -1,9 +1,10 @@
 //! Retries or cancels jobs at all nodes.
 //!
-//! A job that moves between two nodes may be seen by neither. Both then call their answers
-//! incomplete, and the request is repeated.
+//! A job that moves between two nodes may be seen by neither. So each node names the chapters
+//! that it has searched, and those in which it knows of jobs. The request is repeated until they
+//! match.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +51,15 @@ pub struct JobsDocument {
     pub jobs: Vec<JobView>,
     /// Whether the node has seen all its jobs, and its replicas have confirmed the change.
     pub complete: bool,
+    /// Whether the node has only replicas or other channels of the topic.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_channel: bool,
+    /// The chapters that it has searched as their primary.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub searched_chapters: Vec<String>,
+    /// The chapters in which it knows of unfinished messages.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unfinished_chapters: Vec<String>,
     /// The messages that it has looked at.
     pub searched: u64,
     /// The messages to look at.
@@ -156,11 +166,18 @@ impl JobsResult {
             earlier.running = 0;
             earlier.jobs.retain(|job| job.state != "in_flight");
         }
+        let documents = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
+        let searched = BTreeSet::from_iter(documents.flat_map(|it| it.searched_chapters.clone()));
         for (node, reply) in replies {
             match reply {
                 Ok(mut document) => {
-                    if !document.complete {
+                    let is_covered =
+                        document.unfinished_chapters.iter().all(|it| searched.contains(it));
+                    if !document.complete || !is_covered {
                         self.note_move(&node);
+                    }
+                    if document.lacks_channel {
+                        continue;
                     }
                     let earlier = self.nodes.remove(&node).unwrap_or_default();
                     document.count += earlier.count;
@@ -169,7 +186,6 @@ impl JobsResult {
                 }
                 Err(error) => match error.reason.as_str() {
                     "TOPIC_NOT_FOUND" | "CHANNEL_NOT_FOUND" => {}
-                    "JOBS_ARE_MOVING" => self.note_move(&node),
                     "NOT_FOUND" => {
                         let reason = "its release cannot retry or cancel jobs".to_owned();
                         self.failures.push(Unanswered { reason, ..error });
@@ -210,5 +226,27 @@ impl JobsResult {
             sum.jobs.extend_from_slice(&document.jobs);
         }
         sum
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chapter_that_no_node_has_searched_makes_the_result_incomplete() {
+        let chapters = || vec!["1-2-3".to_owned()];
+        let replica = JobsDocument {
+            complete: true,
+            unfinished_chapters: chapters(),
+            ..JobsDocument::default()
+        };
+        let primary = JobsDocument { count: 5, searched_chapters: chapters(), ..replica.clone() };
+        let mut result = JobsResult::default();
+        for (second, is_complete) in [(replica.clone(), false), (primary, true)] {
+            result.add(vec![("a".to_owned(), Ok(replica.clone())), ("b".to_owned(), Ok(second))]);
+            assert_eq!([result.sum().complete, !result.is_worth_repeating], [is_complete; 2]);
+        }
+        assert_eq!(result.sum().count, 5);
     }
 }

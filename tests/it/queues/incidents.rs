@@ -4,8 +4,6 @@ use super::rejection::{Standalone, letters, take};
 use crate::replication::replicas::wait_for_replicas;
 use crate::support::{Cluster, Nsqd, assert_says, eventually, post, request, set_policy};
 
-const ONCE: &str = "[[policy]]\ntopic = 't'\nonce = '1h'\n";
-
 fn safe_cluster(flags: &[&str]) -> Cluster {
     let cluster = Cluster::with(3, &[&["-safety=machine"], flags].concat());
     for node in &cluster.nodes {
@@ -75,7 +73,7 @@ fn an_application_finds_and_cancels_its_job_through_a_gateway() {
         post(&gateway.http(), &path, b"").unwrap().json()
     };
     assert_eq!(ask("find")["message"], "NEEDS_ONCE");
-    set_policy(node, ONCE);
+    set_policy(node, "once = '1h'");
     node.create_channel("t", "c");
     for id in ["r7", "r8"] {
         node.post_ok(&format!("/pub?topic=t&defer=30m&id={id}"), b"reminder");

@@ -17,7 +17,7 @@ use http::{StatusCode, Uri};
 use super::pass_on::other_nodes;
 use super::{Caller, FIND_PATH, FORBIDDEN, NODE_UNREACHABLE};
 use crate::Node;
-use crate::http::jobs::Running;
+use crate::http::jobs::{Running, without_queue};
 use crate::lookup::api::topic_and_channel;
 
 /// The time that a node has for the search, and in which a request is repeated while jobs move.
@@ -79,7 +79,10 @@ impl JobRequest {
         let queue = (&self.topic, self.channel.clone());
         let running =
             Running::begin(&self.node, queue, JobAction::Cancel, filter, self.only_finds());
-        Ok(running.await?.work_until(None).await?.0)
+        match running.await {
+            Ok(running) => Ok(running.work_until(None).await?.0),
+            Err(error) => without_queue(&self.node, &self.topic, error),
+        }
     }
 
     async fn at(self: Arc<Self>, address: String) -> Result<JobsDocument, Unanswered> {

@@ -36,7 +36,10 @@ const fn needed(need: Need) -> &'static str {
         Need::Nothing => "nothing",
         Need::Discovery => "the secret of a client",
         Need::Publish => "the role publish, or a permit to publish to this topic",
-        Need::Consume => "the role consume, or a permit to subscribe to this channel",
+        Need::Consume => {
+            "the role consume, or a permit to subscribe to this channel (to find or cancel a job: \
+             the permission cancel)"
+        }
         Need::Stats => "the role read or stats",
         Need::Read => "the role read",
         Need::Admin => "the role admin",

@@ -157,6 +157,10 @@ impl Operator<'_> {
             self.soon_says("dead list ordered2/send", &body);
             self.says(&format!("dead {verb} -yes ordered2/send"), done);
         }
+        self.says(&format!("pub ordered2 {PRIVATE}-unwanted"), "published");
+        self.says("retry -yes ordered2/send", "No such job");
+        self.says("cancel -yes -contains=unwanted ordered2/send", "cancelled: 1 job");
+        self.says("rebalance", "move");
     }
 
     /// Passes a message through `to_nsq`, `nsq_to_nsq` and the tools that consume.
