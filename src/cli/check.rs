@@ -8,13 +8,13 @@ use std::sync::Arc;
 use clap::Parser;
 use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOwner};
 use grapevine_clock::Clock;
-use grapevine_node::Contents;
+use grapevine_node::{Contents, Inventory};
 use grapevine_process::logging;
 use grapevine_process::terminal::{self, EXIT_FAILURE};
 use grapevine_protocol::TopicName;
 use grapevine_storage::{
-    CacheBudget, Damage, DataPath, Disk, DryDisk, Flaw, Journal, Log, LogId, LogOptions, Mode,
-    Position, Recovery, SavedPosition, TopicFiles, cut_damage,
+    CacheBudget, Damage, DataPath, Disk, DryDisk, Fault, Flaw, Journal, Log, LogId, LogOptions,
+    Mode, Position, Recovery, SavedPosition, SmallFile, TopicFiles, cut_damage,
 };
 use grapevine_tools::command_line::{self, Started};
 use parking_lot::Mutex;
@@ -26,6 +26,10 @@ mod small_files;
 
 /// Messages read between two collections of damage. The log remembers only some of it.
 const READ_TOGETHER: u64 = 1_000;
+
+/// The ends of findings that cost nothing. The backup of a running node may have such.
+const UNACKNOWLEDGED: &str = "; nothing acknowledged";
+const FINISHED: &str = ", finished by all channels";
 
 /// Memory for reading, in bytes.
 const CACHE_BYTES: u64 = 16 << 20;
@@ -46,6 +50,7 @@ pub(super) fn main(flags: CheckFlags, words: &[String]) -> Started {
     let [path] = words else {
         return Err("name one data path, or a config, policy, auth or key file".to_owned());
     };
+    grapevine_config::values::local_path(path)?;
     let file = std::path::Path::new(path);
     let is_file = file.is_file() || !file.exists() && file.extension() == Some("toml".as_ref());
     if is_file && !flags.repair && flags.write_format.is_none() {
@@ -108,6 +113,12 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
         data_path.mark_format().map_err(failed)?;
     }
     let mut found = small_files::check(&data_path, flags.repair).map_err(failed)?;
+    if data_path.is_backup() {
+        for file in Inventory::of(&data_path).map_err(failed)?.missing_files(&data_path) {
+            terminal::out(&format!("{file:?}: missing or shorter than in the original backup\n"));
+            found.own += 1;
+        }
+    }
     let topics = data_path.topics().map_err(failed)?;
     let topics =
         topics.into_iter().map(|name| (name.clone(), data_path.topic_dir(&name).files(), false));
@@ -135,6 +146,26 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
         terminal::out("The format is not changed until the check finds no damage.\n");
     }
     Ok(found)
+}
+
+/// The findings that cost messages or state. It prints and changes nothing.
+pub(super) fn losses(data_path: &DataPath) -> io::Result<Vec<String>> {
+    let mut losses = Vec::new();
+    for file in SmallFile::ALL {
+        if data_path.small_files().fault(file)? == Some(Fault::Lost) {
+            losses.push(format!("{}: {}", file.name(), Fault::Lost));
+        }
+    }
+    for name in data_path.topics()? {
+        let lines = of_topic(&name, &data_path.topic_dir(&name).files(), false)?;
+        losses.extend(lines.iter().map(|line| format!("{name}: {line}")));
+    }
+    for (topic, folder) in data_path.chapters()? {
+        let lines = replica::findings(&data_path.chapter_dir(&topic, &folder).disk())?;
+        losses.extend(lines.iter().map(|line| format!("{topic} (replica {folder}): {line}")));
+    }
+    losses.retain(|line| !line.ends_with(UNACKNOWLEDGED) && !line.ends_with(FINISHED));
+    Ok(losses)
 }
 
 /// Checks the files of a topic, and repairs them if `repairs`. Returns a line for each finding.
@@ -230,7 +261,7 @@ impl TopicOwner for Findings {
                 format!("{file}: empty; any messages in it were lost in a power failure")
             }
             Notice::Opened(Recovery { torn_bytes: bytes @ 1.., .. }) => {
-                format!("{bytes} bytes of an incomplete write at the end; nothing acknowledged")
+                format!("{bytes} bytes of an incomplete write at the end{UNACKNOWLEDGED}")
             }
             Notice::Lost(Loss::File(Flaw { file, reason })) => {
                 format!("{file}: {reason}; finished messages may be redelivered")

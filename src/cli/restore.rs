@@ -1,10 +1,13 @@
 //! `grapevine restore` makes a backup the data path of a stopped node.
 
+mod verify;
+
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
+use grapevine_config::values::local_path;
 use grapevine_node::Contents;
 use grapevine_process::terminal;
 use grapevine_storage::{BackupFiles, DataPath, DataPathError, Restore, SmallFile, create_dir};
@@ -13,7 +16,7 @@ use grapevine_tools::command_line::{Started, ended};
 
 #[derive(Clone, Debug, Parser)]
 pub(super) struct RestoreFlags {
-    /// restore although the data path has files; they move to its folder before-restore.N
+    /// restore although the data path has files; the node's move to its folder before-restore.N
     #[arg(long)]
     replace: bool,
     /// with -replace: delete those files instead, once the backup has proved intact
@@ -28,6 +31,7 @@ pub(super) struct RestoreFlags {
 pub(super) struct Restored {
     node_id: Vec<u8>,
     contents: Contents,
+    is_damaged: bool,
     name_prefix: Option<String>,
     former_files: Option<PathBuf>,
 }
@@ -47,8 +51,11 @@ pub(super) fn main(flags: RestoreFlags, words: &[String]) -> Started {
     let [source, data_path] = words else {
         return Err("name an archive, the folder of a backup or -, and then a data path".to_owned());
     };
+    local_path(source)?;
+    local_path(data_path)?;
     let restored = restore(&flags, Path::new(source), Path::new(data_path)).map(|restored| {
-        terminal::out(&format!("{data_path} is restored, with {}.\n", restored.contents));
+        let at_most = if restored.is_damaged { "at most " } else { "" };
+        terminal::out(&format!("{data_path} is restored, with {at_most}{}.\n", restored.contents));
         if let Some(folder) = restored.former_files {
             terminal::out(&format!("Its former files are in {}.\n", folder.display()));
         }
@@ -91,14 +98,36 @@ fn restore(flags: &RestoreFlags, source: &Path, dir: &Path) -> Result<Restored, 
     }
 
     add_files(source, &restore).map_err(of_source)?;
-    let (node_id, contents) = inspect(&restore).map_err(of_source)?;
+    let backup = DataPath::open(restore.unpacked().map_err(of_source)?);
+    let backup = backup.map_err(|error| error.to_string())?;
+    let (contents, damage) = verify::verify(&backup).map_err(of_source)?;
+    if let Some(damage) = &damage {
+        check_damage(damage, flags, source).map_err(of_source)?;
+    }
+    let node_id =
+        backup.small_files().read(SmallFile::NodeId).map_err(of_source)?.unwrap_or_default();
+    drop(backup);
+
     let name_prefix =
         flags.separate.then(|| restore.make_separate()).transpose().map_err(of_source)?;
     let mut former_files = restore.finish().map_err(of_dir)?;
     if flags.discard {
         former_files.take().map_or(Ok(()), std::fs::remove_dir_all).map_err(of_dir)?;
     }
-    Ok(Restored { node_id, contents, name_prefix, former_files })
+    Ok(Restored { node_id, contents, is_damaged: damage.is_some(), name_prefix, former_files })
+}
+
+/// Refuses a damaged backup, unless the checksum of its archive shows that no better copy exists.
+fn check_damage(damage: &str, flags: &RestoreFlags, source: &Path) -> io::Result<()> {
+    let advice = if source.is_dir() {
+        "Copy it again. If there is no better copy, start a node with this folder as its data path"
+    } else if flags.discard {
+        "To restore what is left, leave out -discard"
+    } else {
+        terminal::err(&format!("warning: the node had damage when it was backed up: {damage}\n"));
+        return Ok(());
+    };
+    Err(io::Error::other(format!("it is incomplete or damaged: {damage}. {advice}")))
 }
 
 /// A mistyped command must not delete other files than those of a node.
@@ -138,12 +167,4 @@ fn add_files(source: &Path, restore: &Restore) -> io::Result<()> {
         return Err(io::Error::other("the backup was replaced or removed meanwhile"));
     }
     Ok(())
-}
-
-/// Reads the backup as a start does, before it takes the place of anything.
-fn inspect(restore: &Restore) -> io::Result<(Vec<u8>, Contents)> {
-    let backup = DataPath::open(restore.unpacked()?).map_err(io::Error::other)?;
-    backup.check_format()?;
-    let node_id = backup.small_files().read(SmallFile::NodeId)?.unwrap_or_default();
-    Ok((node_id, Contents::of(&backup)?))
 }

@@ -1,6 +1,7 @@
 //! Makes a backup while the node runs. `grapevine_storage` has the work on files.
 
 mod contents;
+mod inventory;
 
 use std::io;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 pub use self::contents::Contents;
+pub use self::inventory::Inventory;
 use crate::registry::{Registry, in_parallel};
 
 /// A restored node has not crashed. And it must deliver its replicas however old the backup is,
@@ -26,7 +28,7 @@ const LEFT_OUT: [&str; 3] =
 const COMPACTION_HOLD: Duration = Duration::from_secs(30);
 
 /// Describes a backup.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) struct Manifest {
     /// Unix seconds.
     time: u64,
@@ -51,8 +53,9 @@ pub(crate) fn make(registry: &Registry) -> Result<Manifest, BackupError> {
     let time = unix_seconds();
     let copy = DataPath::open(backup.write(&LEFT_OUT)?).map_err(io::Error::other)?;
     let manifest = Manifest { time, contents: Contents::of(&copy)? };
+    let inventory = Inventory::new(manifest, &copy)?;
     drop(copy);
-    backup.finish(&serde_json::to_vec(&manifest).map_err(io::Error::other)?)?;
+    backup.finish(&serde_json::to_vec(&inventory).map_err(io::Error::other)?)?;
     let path = registry.data_path().backup_dir();
     info!(path = %path.display(), "backup made, with {}", manifest.contents);
     Ok(manifest)

@@ -37,7 +37,7 @@ mod tcp;
 mod topic;
 mod troubles;
 
-pub use backup::Contents;
+pub use backup::{Contents, Inventory};
 pub use client::{Client, Layers, TlsFacts, Wake};
 pub use cluster_link::ClusterLink;
 pub use cluster_link::lookupd::Lookupds;

@@ -134,6 +134,11 @@ fn prepare_output(path: &str) -> Result<Output, String> {
         }
         "-" => Ok(Output::Stdout),
         folder => {
+            grapevine_config::values::local_path(folder).map_err(|why| {
+                let way = ". Fetch the archives to a folder and upload that, or pipe -output=- of \
+                           one node into the upload";
+                format!("-output: {why}{}", if folder.contains("://") { way } else { "" })
+            })?;
             let probe =
                 std::fs::create_dir_all(folder).and_then(|()| tempfile::tempfile_in(folder));
             probe.map_err(|error| format!("-output={folder} is no writable folder: {error}"))?;

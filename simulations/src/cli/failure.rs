@@ -105,8 +105,9 @@ impl Report {
     }
 }
 
-/// Creates a folder for cases if it does not exist.
+/// Creates a folder for results if it does not exist.
 pub(super) fn create_folder(folder: &Path) -> Result<(), String> {
+    grapevine_syntax::values::local_path(&folder.to_string_lossy())?;
     std::fs::create_dir_all(folder).map_err(answer::at(folder))
 }
 

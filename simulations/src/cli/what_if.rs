@@ -36,7 +36,7 @@ pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> E
     let rehearsals = outages.iter().map(|outage| Rehearsal::new(&cluster, outage));
     let rehearsals = rehearsals.collect::<Result<Vec<_>, _>>()?;
     for directory in [&args.save, &args.html].into_iter().flatten() {
-        std::fs::create_dir_all(directory).map_err(answer::at(directory))?;
+        super::failure::create_folder(directory)?;
     }
     answer.say(&wrapped("", &overview));
     if let Some(directory) = &args.save {

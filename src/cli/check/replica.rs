@@ -6,7 +6,7 @@ use grapevine_admin::words::counted;
 use grapevine_replication::ChapterState;
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk, DryDisk, Log, readable_records};
 
-use super::{damage, describe, options};
+use super::{FINISHED, damage, describe, options};
 
 /// Returns a line for each finding in the files of a replica.
 pub(super) fn findings<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
@@ -23,7 +23,7 @@ pub(super) fn findings<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
             lines.push(format!("{} missing here; {others}", counted(needed, "unfinished message")));
         } else {
             for line in lines.iter_mut() {
-                line.push_str(", finished by all channels");
+                line.push_str(FINISHED);
             }
         }
     } else if file.is_some() {

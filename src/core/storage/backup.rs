@@ -23,6 +23,7 @@ use crate::files::{
     DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, names_in, read_file, remove_file,
     replace_file, sync_dir,
 };
+use crate::own_files::is_own;
 use crate::reserve::RESERVE_FILE;
 use crate::snapshot::copy_file;
 use crate::staging::STAGING_DIR;
@@ -31,7 +32,7 @@ const BACKUP_DIR: &str = "backup";
 const NEW_DIR: &str = "backup.new.tmp";
 const OLD_DIR: &str = "backup.old.tmp";
 /// Describes a backup. A folder without it is somebody else's, and is never removed.
-pub(crate) const MANIFEST_FILE: &str = "backup.json";
+pub const MANIFEST_FILE: &str = "backup.json";
 
 /// Bytes that a backup leaves free, so that it is not what makes the node refuse publishes.
 const FREE_BYTES_MIN: u64 = 32 << 20;
@@ -174,9 +175,9 @@ impl NewBackup<'_> {
         }
         // These files are replaced whole, and none must be as old as the topics.
         let left_out = [left_out, &[RESERVE_FILE, MANIFEST_FILE]].concat();
-        copy_files(data_path.dir(), &self.dir, &left_out)?;
+        copy_files(data_path.dir(), &self.dir, |it| is_own(it) && !left_out.contains(&it))?;
         checked_files::complete_writes(&DirDisk::new(&self.dir))?;
-        copy_files(&data_path.dir().join(STAGING_DIR), &self.dir.join(STAGING_DIR), &[])?;
+        copy_files(&data_path.dir().join(STAGING_DIR), &self.dir.join(STAGING_DIR), |_| true)?;
         data_path.snapshots().copy_growing()?;
         Ok(&self.dir)
     }
@@ -201,22 +202,19 @@ impl Drop for NewBackup<'_> {
 }
 
 /// Copies the files that are directly in `from`.
-fn copy_files(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
+fn copy_files(from: &Path, to: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<()> {
     for name in names_in(from)? {
         let path = from.join(&name);
-        if name.ends_with(TEMPORARY_SUFFIX) || left_out.contains(&&*name) || !path.is_file() {
+        if name.ends_with(TEMPORARY_SUFFIX) || !is_wanted(&name) || !path.is_file() {
             continue;
         }
         let copy = |file: File| {
             create_dir(to)?;
             copy_file(&file, file.metadata()?.len(), &to.join(&name)).map(drop)
         };
-        match File::open(&path) {
-            // The data path may be a working directory with the files of other users.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            opened => if_found(opened).and_then(|file| file.map_or(Ok(()), copy)),
-        }
-        .map_err(|error| of_path(&path, error))?;
+        if_found(File::open(&path))
+            .and_then(|file| file.map_or(Ok(()), copy))
+            .map_err(|error| of_path(&path, error))?;
     }
     Ok(())
 }

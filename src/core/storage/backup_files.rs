@@ -1,5 +1,6 @@
 //! The files of a backup as one sequence of bytes, so that it can be fetched piece by piece.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -27,6 +28,14 @@ impl BackupFiles {
         let mut list = Self { dir: dir.to_owned(), id, files: Vec::new(), folders: Vec::new() };
         list.add_folder("", LEVELS_MAX)?;
         Ok(Some(list))
+    }
+
+    /// The size of each file of a backup that is being made.
+    pub fn sizes_in(dir: &Path) -> io::Result<BTreeMap<String, u64>> {
+        let mut list =
+            Self { dir: dir.to_owned(), id: String::new(), files: Vec::new(), folders: Vec::new() };
+        list.add_folder("", LEVELS_MAX)?;
+        Ok(list.files().map(|(path, size)| (path.to_owned(), size)).collect())
     }
 
     fn add_folder(&mut self, prefix: &str, levels: usize) -> io::Result<()> {

@@ -33,7 +33,7 @@ pub const EPOCH_MARK: char = '+';
 /// exists.
 const NEVER_REMOVED: &str = SmallFile::Policies.name();
 
-const COPY_SUFFIX: &str = ".checked";
+pub(crate) const COPY_SUFFIX: &str = ".checked";
 
 /// What is wrong with a file or its copy.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]

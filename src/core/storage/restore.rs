@@ -3,7 +3,7 @@
 //! ```text
 //! <data>/restore.tmp/        the backup while it is unpacked; the data path is still as it was
 //! <data>/restore.moving/     empty; marks that the files move, so that no node starts meanwhile
-//! <data>/before-restore.1/   all that the data path had before
+//! <data>/before-restore.1/   the node's files from before
 //! ```
 //! Nothing leaves the data path, because that is often a mount point.
 
@@ -15,6 +15,7 @@ use std::path::{Component, Path, PathBuf};
 use crate::backup::{LEVELS_MAX, MANIFEST_FILE, sync_backup};
 use crate::data_path::{DataPath, of_path, remove_dir};
 use crate::files::{DirDisk, FILE_MODE, create_dir, inherit_owner, names_in, sync_dir};
+use crate::own_files::{is_of_nsqd, is_own};
 use crate::small_files::{SmallFile, SmallFiles};
 
 const UNPACKING_DIR: &str = "restore.tmp";
@@ -72,7 +73,7 @@ impl Restore {
         Ok(Self { data_path, dir })
     }
 
-    /// The names in the data path that must make way for the backup.
+    /// The names in the data path that may have to make way for the backup.
     pub fn replaced(&self) -> io::Result<Vec<String>> {
         let mut names = names_in(self.data_path.dir())?;
         names.retain(|it| it != UNPACKING_DIR && it != "lost+found");
@@ -131,7 +132,8 @@ impl Restore {
         let top = self.data_path.dir();
         sync_backup(&self.dir)?;
         let mut replaced = self.replaced()?;
-        replaced.retain(|name| name != MOVING_DIR);
+        // Other files stay, such as keys, which the backup does not have.
+        replaced.retain(|it| is_own(it) || is_of_nsqd(it) || self.dir.join(it).exists());
         let moving = top.join(MOVING_DIR);
         create_dir(&moving)?;
         sync_dir(top)?;

@@ -43,6 +43,11 @@ impl Contents {
         Ok(contents)
     }
 
+    /// All of them, whichever node delivers them.
+    pub const fn total(self) -> u64 {
+        self.messages + self.replicas
+    }
+
     /// Adds the messages without replicas. Notes the chapters that are only `retained` for replays.
     fn add_topic(
         &mut self,

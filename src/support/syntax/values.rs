@@ -137,6 +137,24 @@ pub fn milliseconds(millis: i64) -> Result<Duration, String> {
     Ok(Duration::from_millis(millis))
 }
 
+/// Checks a path, which would otherwise become a folder named `s3:` or `~`.
+///
+/// # Errors
+///
+/// It is a URL, or begins with a tilde that the shell has left.
+pub fn local_path(path: &str) -> Result<(), String> {
+    if path.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/')) {
+        Err(format!("{path:?} is a URL, and only a local path is accepted"))
+    } else if path.starts_with('~') {
+        Err(format!("the shell has not expanded the ~ in {path:?}; write $HOME instead"))
+    } else if path.split('/').next().is_some_and(|first| first.contains('@') && first.contains(':'))
+    {
+        Err(format!("{path:?} names another machine, and only a local path is accepted"))
+    } else {
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

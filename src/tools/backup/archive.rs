@@ -23,6 +23,19 @@ const BLOCK_BYTES: usize = 512;
 /// Longest path in an archive. Those of a backup have less than 400 bytes.
 const PATH_BYTES_MAX: u64 = 4_096;
 
+/// The first bytes of compressed files, and the command that decompresses each kind.
+const COMPRESSIONS: [(&[u8], &str); 6] = [
+    (b"\x1f\x8b", "zcat"),
+    (b"\xfd7zXZ\0", "xzcat"),
+    (b"\x28\xb5\x2f\xfd", "zstdcat"),
+    (b"BZh", "bzcat"),
+    (b"\x04\x22\x4d\x18", "lz4cat"),
+    (b"PK\x03\x04", "funzip"),
+];
+
+/// Where a header of tar has the word `ustar`.
+const TAR_MAGIC_AT: usize = 257;
+
 /// Writes an archive.
 pub(super) struct Writer<W: Write> {
     tar: Builder<Hashed<W>>,
@@ -108,9 +121,28 @@ pub fn verify(input: impl BufRead) -> io::Result<()> {
     read(input, None)
 }
 
+/// Whether these are the first bytes of a tar file, or of a compressed one.
+pub fn may_begin_with(bytes: &[u8]) -> bool {
+    decompressor(bytes).is_some()
+        || bytes.get(TAR_MAGIC_AT..).is_some_and(|it| it.starts_with(b"ustar"))
+}
+
+fn decompressor(bytes: &[u8]) -> Option<&'static str> {
+    COMPRESSIONS.iter().find(|(magic, _)| bytes.starts_with(magic)).map(|(_, command)| *command)
+}
+
+/// Whether another program has written a header. Ours name no user, and no path begins with a dot.
+fn is_foreign(header: &Header) -> bool {
+    header.as_gnu().is_none()
+        || header.username_bytes().is_some_and(|name| !name.is_empty())
+        || header.path_bytes().starts_with(b"./")
+}
+
 fn read(mut input: impl BufRead, restore: Option<&Restore>) -> io::Result<()> {
-    if input.fill_buf()?.starts_with(&[0x1f, 0x8b]) {
-        return Err(io::Error::other("it is compressed; pipe it through zcat, and restore from -"));
+    if let Some(command) = decompressor(input.fill_buf()?) {
+        return Err(io::Error::other(format!(
+            "it is compressed; pipe it through {command}, and restore from -"
+        )));
     }
     let hash = Hash::default();
     let mut archive = Archive::new(Hashed { inner: input, hash: hash.clone() });
@@ -118,6 +150,12 @@ fn read(mut input: impl BufRead, restore: Option<&Restore>) -> io::Result<()> {
     // Otherwise the library would read a long path into memory, whatever size it claims to have.
     for entry in archive.entries()?.raw(true) {
         let mut entry = entry.map_err(|_| invalid("has an entry that cannot be read"))?;
+        if is_foreign(entry.header()) && entry.header().entry_type() != EntryType::GNULongName {
+            return Err(io::Error::other(
+                "it was packed or repacked by another program than `grapevine backup -output`; \
+                 unpack it with tar, and name the folder",
+            ));
+        }
         let path = match long_path.take() {
             Some(path) => path,
             None => String::from_utf8_lossy(&entry.path_bytes()).into_owned(),
@@ -155,7 +193,8 @@ fn read_text(entry: impl Read, bytes_max: u64) -> io::Result<String> {
 
 fn invalid(what: &str) -> io::Error {
     io::Error::other(format!(
-        "the archive {what}, so it is damaged, incomplete, or not from `grapevine backup -output`"
+        "the archive {what}, so it is damaged, incomplete, or not from `grapevine backup \
+         -output`; if it was repacked, unpack it with tar, and name the folder"
     ))
 }
 

@@ -164,6 +164,9 @@ impl ToFileFlags {
     }
 
     fn files(&self) -> Result<FileFlags, String> {
+        for folder in [&self.output_dir, &self.work_dir] {
+            grapevine_config::values::local_path(folder)?;
+        }
         let (output, work) = folders::prepare(&self.output_dir, &self.work_dir)?;
         let rotation = Rotation {
             size: u64::try_from(self.rotate_size).ok().filter(|size| *size > 0),

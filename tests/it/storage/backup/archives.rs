@@ -83,3 +83,47 @@ fn a_download_does_not_go_on_in_the_next_backup() {
     node.post_ok("/backup", b"");
     assert_eq!(node.get(&piece).status, 409);
 }
+
+#[test]
+fn a_folder_with_a_missing_shortened_or_changed_file_replaces_nothing() {
+    let node = Nsqd::start(&[]);
+    node.create_channel("t", "c");
+    publish(&node, "job", 100);
+    node.post_ok("/backup", b"");
+    let backup = node.data_path().join("backup");
+    let target = Nsqd::prepare(&[]);
+    assert!(restore(&backup, &target, &[]).stdout.contains("with 100 messages"));
+
+    let mut files =
+        fs::read_dir(backup.join("topics/t.topic")).unwrap().map(|it| it.unwrap().path());
+    let segment = files.find(|it| it.extension().is_some_and(|it| it == "seg")).unwrap();
+    let bytes = fs::read(&segment).unwrap();
+    let mut changed = bytes.clone();
+    changed[bytes.len() / 2] ^= 1;
+    for content in [Some(&changed[..]), Some(&bytes[..bytes.len() - 1]), None] {
+        fs::remove_file(&segment).unwrap();
+        content.inspect(|content| fs::write(&segment, content).unwrap());
+        let refused = restore(&backup, &target, &["-replace", "-discard"]);
+        assert!(refused.code == Some(1) && refused.stderr.contains("incomplete"), "{refused:?}");
+        let kept = target.data_path().join(segment.strip_prefix(&backup).unwrap());
+        assert_eq!(fs::read(kept).unwrap(), bytes);
+    }
+}
+
+#[test]
+fn a_key_beside_the_data_is_neither_archived_nor_discarded() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut nodes = [Nsqd::start(&[])];
+    let key = nodes[0].data_path().join("node.key");
+    fs::write(&key, "PRIVATE KEY").unwrap();
+    for (output, why) in [("s3://bucket/monday", "is a URL"), ("~/backups", "$HOME")] {
+        assert_says(&nodes[0], &format!("backup -output={output}"), 2, why);
+    }
+    let archive = fetch(&nodes, folder.path()).remove(0);
+    assert!(!String::from_utf8_lossy(&fs::read(&archive).unwrap()).contains("PRIVATE KEY"));
+    nodes[0].kill();
+    assert_eq!(restore(&archive, &nodes[0], &["-replace", "-discard"]).code, Some(0));
+    assert!(key.exists());
+    fs::write(&archive, b"\xfd7zXZ\0").unwrap();
+    assert!(restore(&archive, &nodes[0], &["-replace"]).stderr.contains("xzcat"));
+}
