@@ -4,11 +4,7 @@
 //! (internal/http_api, nsqd/http.go `newHTTPServer`). In these rules HEAD is not GET, `Allow` is
 //! sorted and names OPTIONS, and an almost right path is redirected.
 
-use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 
 use axum::Router;
 use axum::body::Body;
@@ -18,14 +14,14 @@ use axum::routing::{MethodFilter, on};
 use http::header::{ACCEPT, ALLOW, CONNECTION, EXPECT, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
-use tower::ServiceExt;
-use tracing::error;
 
 use crate::access::{Guard, Need};
 use crate::answer::{ApiError, plain};
 use crate::body::skip;
+use crate::body_parameters::{Dropped, drop_body, parameters_in_body};
 use crate::compression::compress;
 use crate::gate::{Gate, not_ready};
+use crate::handler::run_handler;
 use crate::journal::Line;
 use crate::path::{Pattern, canonical_uri, clean, decoded_path, redirect};
 use crate::proxy::{forwarded_prefix, lead_below};
@@ -129,6 +125,12 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     #[must_use]
     pub fn with_body(self) -> Self {
         self.last(|route| route.reads_body = true)
+    }
+
+    /// Keeps the body from the handler that was declared last.
+    #[must_use]
+    pub fn without_body(self) -> Self {
+        self.last(|route| route.reads_body = false)
     }
 
     /// Requires no permission for the route that was declared last.
@@ -357,8 +359,13 @@ impl Api {
         let mut line = Line::of(&verdict, self.tls.is_some(), &request);
         let (mut parts, mut body) = request.into_parts();
         let reads_body = matches!(verdict, Verdict::Found(route) if route.reads_body);
-        let mut keeps = reads_body
-            || (!parts.headers.contains_key(EXPECT) && skip(&mut body, self.is_guarded()).await);
+        let Dropped { mut keeps, has_parameters } = match verdict {
+            _ if reads_body => Dropped { keeps: true, has_parameters: false },
+            Verdict::Found(route) => {
+                drop_body(&parts, &mut body, route.single_valued, self.is_guarded()).await
+            }
+            _ => drop_body(&parts, &mut body, SingleValued::NONE, self.is_guarded()).await,
+        };
 
         let mut response = match verdict {
             Verdict::Found(route) => {
@@ -372,7 +379,8 @@ impl Api {
                         keeps = keeps && !is_waiting && skip(&mut body, self.is_guarded()).await;
                         refusal
                     }
-                    None => self.run(Request::from_parts(parts, body)).await,
+                    None if has_parameters => parameters_in_body(),
+                    None => run_handler(&self.router, Request::from_parts(parts, body)).await,
                 }
             }
             Verdict::Redirect(to) => redirect(&parts.method, &to, parts.uri.query()),
@@ -421,23 +429,6 @@ impl Api {
         }
         let gate = self.gate.as_ref().filter(|gate| !gate.admits(path))?;
         gate.opened().await.err().map(|reason| not_ready(&reason))
-    }
-
-    /// Runs a handler. If the handler panics, the answer is 500.
-    async fn run(&self, request: Request<Body>) -> Response {
-        let mut handler = pin!(self.router.clone().oneshot(request));
-        let outcome = std::future::poll_fn(|context| {
-            match catch_unwind(AssertUnwindSafe(|| handler.as_mut().poll(context))) {
-                Ok(Poll::Pending) => Poll::Pending,
-                Ok(Poll::Ready(Ok(response))) => Poll::Ready(Ok(response)),
-                Ok(Poll::Ready(Err(never))) => match never {},
-                Err(panic) => Poll::Ready(Err(panic)),
-            }
-        });
-        outcome.await.unwrap_or_else(|panic| {
-            error!(panic = panic_text(panic.as_ref()), "http handler panicked");
-            ApiError::INTERNAL_ERROR.into_response()
-        })
     }
 
     fn find(&self, method: &Method, path: &str) -> Verdict<'_> {
@@ -491,11 +482,6 @@ fn wants_page(method: &Method, headers: &HeaderMap) -> bool {
 /// Source: Go net/http `conn.serve`.
 pub(crate) fn not_http() -> Response {
     ([(CONNECTION, "close")], plain(StatusCode::BAD_REQUEST, "400 Bad Request")).into_response()
-}
-
-fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    let literal = panic.downcast_ref::<&str>().copied();
-    literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("unknown")
 }
 
 #[cfg(test)]

@@ -101,6 +101,10 @@ pub(super) async fn answer(
     let query = Query::parse(parts.uri.query())?;
     let verdict = verdict(&node, path, &query)?;
     let lines = String::from_utf8_lossy(&lines);
+    // No receipt has these characters, but a form and JSON do.
+    if lines.contains(['=', ':']) {
+        return Ok(grapevine_http::parameters_in_body());
+    }
     let lines = lines.trim_start_matches('\u{feff}').split_ascii_whitespace();
     let texts = Vec::from_iter(query.all("receipt").chain(lines));
     let has = |name| query.first(name).is_some();

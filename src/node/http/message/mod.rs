@@ -58,14 +58,17 @@ pub(super) const TOO_MANY_WAITING: ApiError = ApiError::unavailable("TOO_MANY_WA
 const FORBIDDEN: ApiError = ApiError { status: StatusCode::FORBIDDEN, code: "FORBIDDEN" };
 
 pub(super) fn api(node: Arc<Node>) -> Api {
-    let mut routes =
-        Routes::default().consume(TAKE_PATH, take::take).single_valued(SingleValued::ALL);
+    let mut routes = Routes::default()
+        .consume(TAKE_PATH, take::take)
+        .without_body()
+        .single_valued(SingleValued::ALL);
     for path in [FINISH_PATH, REQUEUE_PATH, TOUCH_PATH, REJECT_PATH] {
         routes =
             routes.consume(path, answer::answer).single_valued(SingleValued::AllBut(&["receipt"]));
     }
     for path in SEARCH_PATHS {
-        routes = routes.consume(path, cancel::answer).single_valued(SingleValued::ALL);
+        routes =
+            routes.consume(path, cancel::answer).without_body().single_valued(SingleValued::ALL);
     }
     routes.with_state(node)
 }

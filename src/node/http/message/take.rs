@@ -17,11 +17,10 @@ mod remote;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use grapevine_broker::{Locality, SubscribeError};
-use grapevine_http::{ApiError, Outcome, Presence, Query, discard, json};
+use grapevine_http::{ApiError, Outcome, Presence, Query, json};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::HomeRole;
@@ -96,9 +95,7 @@ pub(super) async fn take(
     caller: Caller,
     client: Presence,
     query: Query,
-    mut body: Body,
 ) -> Outcome {
-    discard(&mut body).await;
     let is_raw = match query.first("format") {
         None | Some("json") => false,
         Some("raw") => true,

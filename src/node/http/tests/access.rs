@@ -38,7 +38,7 @@ async fn ask_as(bench: &Bench, secret: &str, line: &str) -> (u16, String) {
     if !secret.is_empty() {
         request = request.header("authorization", format!("Bearer {secret}"));
     }
-    let request = request.body(Body::from("message")).unwrap();
+    let request = request.body(Body::from("{}")).unwrap();
     let response = bench.api.answer(&Remote("test".into()), request).await;
     let status = response.status().as_u16();
     let body = response.into_body().collect().await.unwrap().to_bytes();

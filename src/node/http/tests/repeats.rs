@@ -45,3 +45,20 @@ async fn on_routes_of_nsq_only_its_own_parameters_may_be_repeated() {
     let same = bench.ask("GET", "/topic/peek?topic=t&count=1&count=1", "").await;
     assert_eq!(same, r#"200 {"messages":[]}"#);
 }
+
+#[tokio::test]
+async fn no_route_that_nsq_lacks_ignores_a_parameter_in_the_body() {
+    let bench = Bench::new().await;
+    for (route, _) in bench.api.needs() {
+        let (method, path) = route.split_once(' ').unwrap();
+        let is_own = !FIRST_VALUE_COUNTS.split(' ').any(|it| it == path);
+        if method == "POST" && (is_own || path == "/channel/create") && !path.starts_with("/admin")
+        {
+            for body in ["from=oldest", r#"{"from":"oldest"}"#] {
+                let answer = bench.ask(method, &format!("{path}?topic=t&channel=c"), body).await;
+                assert!(answer.contains("PARAMETERS_IN_BODY"), "{route}: {answer}");
+            }
+        }
+    }
+    assert_eq!(bench.ask("POST", "/topic/create?topic=t", "topic=u").await, "200 ");
+}
