@@ -209,7 +209,7 @@ impl NsqadminOptions {
             Trusted::By(cas) => Some(cas.clone()),
             Trusted::All | Trusted::BySystem => None,
         };
-        self.tls_files = TlsFiles::new(identity.clone(), cas);
+        self.tls_files = TlsFiles::new(identity.clone(), cas).with_mutual_tls(true);
         tls::client(trusted, identity, Versions::Both).map(Some)
     }
 

@@ -73,8 +73,14 @@ pub(super) fn text(path: &str) -> Result<String, String> {
         true => String::from_utf8_lossy(&bytes).into_owned(),
         false => text_of_file(&bytes).map_err(|error| error.to_string())?,
     };
-    // Joined files may have byte-order marks anywhere.
-    Ok(text.replace('\u{feff}', ""))
+    // Joined files may have byte-order marks anywhere, and may lack the newline between them.
+    let text = text.replace('\u{feff}', "");
+    let lines =
+        text.split_inclusive(['\n', '\r']).map(|line| match line.starts_with("-----END ") {
+            true => line.replace(BEGIN, &format!("\n{BEGIN}")),
+            false => line.to_owned(),
+        });
+    Ok(lines.collect())
 }
 
 /// The blocks of a text, each with the text after it. A block without an end spoils no other.
@@ -120,6 +126,7 @@ mod tests {
             (format!("\u{feff}{FILE}\u{feff}{FILE}").into_bytes(), 4),
             (utf16(&format!("\u{feff}{FILE}")), 2),
             ([b"K\xf6ln\n", FILE.as_bytes()].concat(), 2),
+            (FILE.replace("-----\n-----BEGIN", "----------BEGIN").into_bytes(), 2),
             ((commented + FILE).into_bytes(), 2),
             (format!("-----BEGIN CERTIFICATE-----\nMAA=\n{FILE}").into_bytes(), 2),
             (format!("{FILE}-----BEGIN CERTIFICATE-----\nMAA=").into_bytes(), 2),

@@ -121,6 +121,7 @@ impl Tls {
             authorities.clone().map(|it| tls::client(Trusted::By(it), identity.clone(), versions));
         let peer = peer.transpose()?.unwrap_or_else(|| Arc::clone(&client));
         let files = TlsFiles::new(identity.clone(), authorities.clone())
+            .with_mutual_tls(options.tls_client_auth_policy == "require-verify")
             .with_own_name(&options.broadcast_address);
         Ok(Self { server, client, peer, authorities, identity, files })
     }

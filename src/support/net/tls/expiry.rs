@@ -94,21 +94,30 @@ impl Expiry {
 pub(super) fn of_path(chain: &[CertificateDer<'_>], cas: &[CertificateDer<'_>]) -> Vec<Expiry> {
     let algorithms = provider().signature_verification_algorithms.all;
     let cas = Vec::from_iter(cas.iter().filter_map(|der| Certificate::read(der)));
-    let end = |ca: &&Certificate<'_>| ca.dates().map(|(_, end)| end);
+    let chain = Vec::from_iter(chain.iter().filter_map(|der| Certificate::read(der)));
+    // Of several certificates of one issuer, a connection uses one that is valid now.
+    let now = Offset::UTC.to_datetime(Timestamp::now());
+    let rank =
+        |ca: &&Certificate<'_>| ca.dates().map(|(begin, end)| ((begin..=end).contains(&now), end));
     let issuer_of = |issued: &Certificate<'_>| {
-        cas.iter().filter(|ca| ca.has_issued(issued, algorithms)).max_by_key(end)
+        cas.iter().filter(|ca| ca.has_issued(issued, algorithms)).max_by_key(rank)
     };
 
     let mut path = Vec::new();
     let mut issuer = None;
-    for certificate in chain.iter().filter_map(|der| Certificate::read(der)) {
-        path.extend(Expiry::of(&certificate, CertificateFile::Own));
-        issuer = issuer_of(&certificate);
-        if issuer.is_some() {
+    let mut own = chain.first();
+    for _ in 0..chain.len() {
+        let Some(certificate) = own else { break };
+        path.extend(Expiry::of(certificate, CertificateFile::Own));
+        issuer = issuer_of(certificate);
+        let intermediates = chain[1..].iter().filter(|it| it.subject == certificate.issuer);
+        own = intermediates.max_by_key(rank).filter(|_| certificate.issuer != certificate.subject);
+        let is_valid = |it: &Certificate<'_>| matches!(rank(&it), Some((true, _)));
+        if issuer.is_some_and(|ca| is_valid(ca) || !own.is_some_and(is_valid)) {
             break;
         }
     }
-    let mut next = issuer.or_else(|| cas.iter().max_by_key(end));
+    let mut next = issuer.or_else(|| cas.iter().max_by_key(rank));
     for _ in 0..=INTERMEDIATES_MAX {
         let Some(ca) = next else { break };
         path.extend(Expiry::of(ca, CertificateFile::Ca));

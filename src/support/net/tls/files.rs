@@ -13,7 +13,7 @@ use rustls::sign::CertifiedKey;
 use tracing::{error, info, warn};
 
 use super::{CaCertificates, CertificateTrouble, Expiry, Identity, PemFile, expiry};
-use crate::certificate::{Certificate, FOR_SERVERS};
+use crate::certificate::{Certificate, FOR_CLIENTS, FOR_SERVERS};
 use crate::{pem, task};
 
 /// Time between two polls of the files.
@@ -31,6 +31,8 @@ pub struct TlsFiles {
     postponed: Arc<Mutex<Option<String>>>,
     /// The name that clients and other nodes dial.
     own_name: Option<ServerName<'static>>,
+    /// Whether other programs verify the certificate when this one is their client.
+    is_for_clients: bool,
     /// Whether the CA file has ever accepted the certificate. Otherwise it has another purpose.
     was_accepted: Arc<AtomicBool>,
 }
@@ -45,6 +47,12 @@ impl TlsFiles {
     #[must_use]
     pub fn with_own_name(self, host: &str) -> Self {
         Self { own_name: ServerName::try_from(host.to_owned()).ok(), ..self }
+    }
+
+    /// With mutual TLS, a renewed certificate must stay valid for clients too.
+    #[must_use]
+    pub fn with_mutual_tls(self, is_for_clients: bool) -> Self {
+        Self { is_for_clients, ..self }
     }
 
     /// The dates of the certificate in use, and of its issuers.
@@ -76,7 +84,7 @@ impl TlsFiles {
     fn lost_issuer(&self) -> Option<CertificateTrouble> {
         let cas = self.cas.as_ref()?;
         let own = Arc::clone(&self.identity.as_ref()?.current.read());
-        if verify(cas, &own).is_ok() {
+        if verify(cas, &own, FOR_SERVERS).is_ok() {
             self.was_accepted.store(true, Ordering::Relaxed);
             return None;
         }
@@ -125,15 +133,38 @@ impl TlsFiles {
         {
             return Some(format!("it is not valid for {}", name.to_str()));
         }
+        let as_client = || self.lost_usage(new, current, FOR_CLIENTS, "clientAuth");
+        self.lost_usage(new, current, FOR_SERVERS, "serverAuth")
+            .or_else(|| as_client().filter(|_| self.is_for_clients))
+    }
+
+    fn lost_usage(
+        &self,
+        new: &CertifiedKey,
+        current: &CertifiedKey,
+        usage: &'static [u8],
+        name: &str,
+    ) -> Option<String> {
+        let has_usage =
+            |key: &CertifiedKey| Certificate::read(&key.cert[0]).is_some_and(|it| it.is_for(usage));
+        if has_usage(current) && !has_usage(new) {
+            return Some(format!("it lacks the extended key usage {name}"));
+        }
         let cas = self.cas.as_ref()?;
         // If the CA file does not cover the current certificate either, it has another purpose.
-        let (Err(error), Ok(())) = (verify(cas, new), verify(cas, current)) else { return None };
+        let (Err(error), Ok(())) = (verify(cas, new, usage), verify(cas, current, usage)) else {
+            return None;
+        };
         Some(format!("{} does not accept it ({error})", cas.flag))
     }
 }
 
-fn verify(cas: &CaCertificates, key: &CertifiedKey) -> Result<(), rustls::Error> {
-    cas.current.read().verify(&key.cert[0], &key.cert[1..], UnixTime::now(), FOR_SERVERS)
+fn verify(
+    cas: &CaCertificates,
+    key: &CertifiedKey,
+    usage: &'static [u8],
+) -> Result<(), rustls::Error> {
+    cas.current.read().verify(&key.cert[0], &key.cert[1..], UnixTime::now(), usage)
 }
 
 fn has_name(key: &CertifiedKey, name: &ServerName<'_>) -> bool {
@@ -266,6 +297,52 @@ impl Watcher {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_renewal_needs_the_usages_that_are_in_use() {
+        use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
+        let issue = |usages| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let key = rcgen::KeyPair::generate().unwrap();
+            let mut wanted = rcgen::CertificateParams::default();
+            wanted.extended_key_usages = usages;
+            std::fs::write(&file, wanted.self_signed(&key).unwrap().pem() + &key.serialize_pem())
+                .unwrap();
+            let pem = || PemFile { flag: "-flag", path: file.path().to_str().unwrap() };
+            Identity::parse(pem(), pem()).unwrap()
+        };
+        let why = |is_mutual, usage| {
+            let files = TlsFiles::default().with_mutual_tls(is_mutual);
+            files.why_worse(&issue(vec![usage]), &issue(vec![ServerAuth, ClientAuth]))
+        };
+        assert!(why(true, ServerAuth).unwrap().contains("clientAuth"));
+        assert!(why(false, ClientAuth).unwrap().contains("serverAuth"));
+        assert_eq!(why(false, ServerAuth), None);
+    }
+
+    #[test]
+    fn an_issuer_that_is_not_valid_does_not_count_beside_its_valid_twin() {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let ca = |from, until| {
+            let mut ca = rcgen::CertificateParams::default();
+            ca.distinguished_name.push(rcgen::DnType::CommonName, "ca");
+            ca.not_before = rcgen::date_time_ymd(from, 1, 1);
+            ca.not_after = rcgen::date_time_ymd(until, 1, 1);
+            ca
+        };
+        let issuer = rcgen::Issuer::new(ca(2000, 2900), &key);
+        let own = rcgen::CertificateParams::default().signed_by(&key, &issuer).unwrap();
+        let [expired, valid, future] = [ca(2000, 2001), ca(2000, 2900), ca(2800, 3000)]
+            .map(|it| it.self_signed(&key).unwrap());
+        let is_fine = |chain: &[&rcgen::Certificate], cas: &[&rcgen::Certificate]| {
+            let [chain, cas] =
+                [chain, cas].map(|all| Vec::from_iter(all.iter().map(|it| it.der().clone())));
+            check_dates(&expiry::of_path(&chain, &cas)).is_ok()
+        };
+        assert!(is_fine(&[&own], &[&valid, &future]) && is_fine(&[&own, &expired, &valid], &[]));
+        assert!(!is_fine(&[&own], &[&future]) && !is_fine(&[&own, &expired], &[]));
+    }
 
     #[test]
     fn a_renewal_without_the_own_name_waits_and_a_removed_issuer_is_an_error() {
