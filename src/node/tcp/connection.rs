@@ -1,5 +1,7 @@
 //! The task of one client: reads commands, stores messages, delivers messages, writes the output.
 
+mod closing;
+
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -28,9 +30,6 @@ const FORWARDED_READ_BYTES_MAX: usize = 768 * 1024;
 
 /// A connection whose oldest publish has waited for this long reads no further commands.
 const OVERLAP_MAX: Duration = Duration::from_secs(1);
-
-/// Maximum time for closing a stream with TLS or compression.
-const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A client's connection after its magic.
 pub(crate) struct Connection {
@@ -70,12 +69,7 @@ impl Connection {
             let remote = &self.session.client().remote_address;
             debug!(client = %remote, %error, "client connection lost");
         }
-        if let Some(topic) = self.session.subscribed_topic() {
-            topic.unlocked().await;
-        }
-        self.session.close();
-        // TLS and compression write closing bytes. A peer that does not read must not block them.
-        let _ = tokio::time::timeout(SHUTDOWN_TIME_MAX, self.transport.shutdown()).await;
+        self.close().await;
     }
 
     async fn serve(&mut self, mut sleep: Pin<&mut Sleep>) -> io::Result<()> {

@@ -7,8 +7,8 @@ use bytes::BytesMut;
 use grapevine_broker::{DiskReads, Notifier, Pulled, WorkerState};
 use grapevine_clock::Clock;
 use grapevine_protocol::{
-    ClientError, ClientSettings, ClientState, Command, Decoded, Decoder, Gate, Identify, Moment,
-    Verb, frame, negotiate,
+    ClientError, ClientSettings, ClientState, Code, Command, Decoded, Decoder, Gate, Moment, Verb,
+    frame,
 };
 use grapevine_storage::Batch;
 use tracing::debug;
@@ -22,8 +22,8 @@ use self::destination::{Again, Destination};
 use self::forward::UnderWay;
 use self::parked::Parked;
 pub(crate) use super::options::SessionOptions;
-use super::upgrade::{self, Upgrades};
-use crate::client::{Client, Layers};
+use super::upgrade::Upgrades;
+use crate::client::Client;
 use crate::gateway::legs::Legs;
 use crate::gateway::relay::Relay;
 use crate::listener::Port;
@@ -36,6 +36,7 @@ mod delivery;
 mod destination;
 mod forward;
 mod home;
+mod identify;
 mod parked;
 mod publish;
 mod relay;
@@ -72,6 +73,8 @@ pub(crate) struct Done {
 /// The state of one client's connection.
 pub(crate) struct Session {
     port: Port,
+    /// Whether a body was refused, which the client may still be sending.
+    has_refused_body: bool,
     client: Arc<Client>,
     settings: ClientSettings,
     decoder: Decoder,
@@ -129,6 +132,7 @@ impl Session {
         Self {
             access: Access::new(options, &client),
             port,
+            has_refused_body: false,
             command_at: 0,
             legs: None,
             ready: 0,
@@ -336,7 +340,12 @@ impl Session {
         debug!(client = %self.client.remote_address, %error, "command refused");
         frame::error(&mut self.output, error);
         self.has_responses = true;
+        self.has_refused_body = matches!(error.code, Code::BadMessage | Code::BadBody);
         error.is_fatal()
+    }
+
+    pub(crate) const fn has_refused_body(&self) -> bool {
+        self.has_refused_body
     }
 
     fn respond(&mut self, data: &[u8]) {
@@ -432,50 +441,6 @@ impl Session {
             | Command::Rdy(_)
             | Command::Nop => Ok(()),
         }
-    }
-
-    fn identify(&mut self, body: &[u8]) -> Result<(), ClientError> {
-        let mut request = Identify::parse(body)?;
-        if self.port.gateway.is_some() && !request.origin.is_empty() {
-            let reason = "this is a gateway; another gateway needs the TCP port of a node";
-            return Err(ClientError::identify_failed(reason));
-        }
-        // A gateway has no ready notification of its own.
-        request.rings &= self.port.gateway.is_none();
-        let layers = self.client.layers();
-        let offer = upgrade::offer(&layers, &self.port.options.server);
-        let answer = negotiate(&request, &offer, &mut self.settings)?;
-        self.upgrades = Upgrades::of(&answer, self.port.options.tls.as_ref());
-        self.protocol.heartbeats_enabled = self.settings.heartbeat_interval.is_some();
-        self.client.set_settings(self.settings.clone());
-        if !request.origin.is_empty() {
-            self.client.note_gateway_process(body);
-        }
-        if request.msg_timeout != 0 {
-            self.client.note_own_msg_timeout();
-        }
-        self.respond(&answer.response);
-        Ok(())
-    }
-
-    /// The upgrades to start after the answer to IDENTIFY.
-    pub(crate) const fn take_upgrades(&mut self) -> Option<Upgrades> {
-        self.upgrades.take()
-    }
-
-    /// Records a finished upgrade. The client gets `OK` through the new layer.
-    pub(crate) fn upgraded(&mut self, change: impl FnOnce(&mut Layers)) {
-        self.client.change_layers(change);
-        self.protocol.tls_missing &= self.client.layers().tls.is_none();
-        if !self.protocol.tls_missing && self.auth.is_none() {
-            self.access = Access::Admitted;
-        }
-        self.respond(frame::OK);
-    }
-
-    /// Answers a failed upgrade with an error.
-    pub(crate) fn upgrade_failed(&mut self, reason: &str) {
-        self.fail(&ClientError::identify_failed(reason));
     }
 
     /// Ends the session. Other consumers get the messages that this client held.

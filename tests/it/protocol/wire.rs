@@ -113,6 +113,14 @@ fn a_fatal_error_is_sent_before_the_connection_closes() {
 }
 
 #[test]
+fn a_client_that_sends_all_of_a_huge_message_can_still_read_its_error() {
+    let node = Nsqd::start(&[]);
+    let mut client = node.client();
+    client.command("PUB t", Some(&vec![b'x'; 32 << 20]));
+    client.expect_fatal("E_BAD_MESSAGE PUB message too big 33554432 > 1048576");
+}
+
+#[test]
 fn errors_of_a_subscribed_client_are_fatal_too() {
     let node = Nsqd::start(&[]);
     for (line, text) in [
