@@ -97,6 +97,8 @@ fn write_client(out: &mut String, client: &ClientStats, now: i64) -> std::fmt::R
     let ClientStats { finish_count, requeue_count, message_count, .. } = client;
     let port = client.remote_address.rsplit_once(':').map_or("", |(_, port)| port);
     let id = format!("{}:{port} {}", client.hostname, client.user_agent);
+    // A client must neither add lines nor control the reader's terminal.
+    let id = id.replace(is_control, "\u{fffd}");
     let age = now.saturating_sub(client.connect_ts).saturating_mul(1_000_000_000);
     let connected = go_duration(age);
     if client.pub_counts.is_empty() {
@@ -115,6 +117,11 @@ fn write_client(out: &mut String, client: &ClientStats, now: i64) -> std::fmt::R
 }
 
 /// Comma-separated latencies, each in the largest unit that is smaller than the latency.
+/// This includes the characters that end a line or change the direction of text in Unicode.
+fn is_control(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 fn human_latency(latency: &E2eLatency) -> String {
     let percentiles = latency.percentiles.as_deref().unwrap_or_default();
     let human: Vec<_> =
@@ -142,6 +149,18 @@ mod tests {
         uptime_ns: 61_500_000_000,
         now: 1_000_090,
     };
+
+    #[test]
+    fn a_client_cannot_add_lines_or_escapes() {
+        let client = ClientStats {
+            hostname: "a\nb".into(),
+            user_agent: "\x1b[2J".into(),
+            ..ClientStats::default()
+        };
+        let mut line = String::new();
+        write_client(&mut line, &client, 0).unwrap();
+        assert!(!line.trim_end().contains(char::is_control), "{line:?}");
+    }
 
     #[test]
     fn an_empty_node_says_none() {
