@@ -101,8 +101,11 @@ impl AuthClients {
         let everyone = everyone.transpose()?;
         let mut by_secret = HashMap::new();
         for (index, entry) in document.client.into_iter().enumerate() {
-            let line = line(text, entry.span().start);
-            let in_client = |reason: &str| format!("line {line}: client {}: {reason}", index + 1);
+            // Finding the line of each client would take quadratic time.
+            let start = entry.span().start;
+            let in_client = |reason: &str| {
+                format!("line {}: client {}: {reason}", line(text, start), index + 1)
+            };
             let entry = entry.into_inner();
             let secret = entry.digest().map_err(in_client)?;
             let roles = entry.http.as_deref().map(Roles::parse).transpose();
