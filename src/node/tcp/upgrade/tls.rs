@@ -122,6 +122,7 @@ impl Tls {
         let peer = peer.transpose()?.unwrap_or_else(|| Arc::clone(&client));
         let files = TlsFiles::new(identity.clone(), authorities.clone())
             .with_mutual_tls(options.tls_client_auth_policy == "require-verify")
+            .with_gateway(options.gateway_tcp_address.port().is_some())
             .with_own_name(&options.broadcast_address);
         Ok(Self { server, client, peer, authorities, identity, files })
     }

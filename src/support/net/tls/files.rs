@@ -33,6 +33,8 @@ pub struct TlsFiles {
     own_name: Option<ServerName<'static>>,
     /// Whether other programs verify the certificate when this one is their client.
     is_for_clients: bool,
+    /// Whether this program is sure to be such a client.
+    has_gateway: bool,
     /// Whether the CA file has ever accepted the certificate. Otherwise it has another purpose.
     was_accepted: Arc<AtomicBool>,
 }
@@ -55,6 +57,21 @@ impl TlsFiles {
         Self { is_for_clients, ..self }
     }
 
+    /// With mutual TLS, a gateway cannot reach other nodes without the usage `clientAuth`.
+    #[must_use]
+    pub fn with_gateway(self, has_gateway: bool) -> Self {
+        Self { has_gateway, ..self }
+    }
+
+    /// A start has no earlier certificate that it could keep.
+    fn missing_client_usage(&self) -> Option<String> {
+        let identity =
+            self.identity.as_ref().filter(|_| self.is_for_clients && self.has_gateway)?;
+        let text = "the certificate lacks the extended key usage clientAuth, so other nodes refuse \
+                    this gateway";
+        (!has_usage(&identity.current.read(), FOR_CLIENTS)).then(|| text.to_owned())
+    }
+
     /// The dates of the certificate in use, and of its issuers.
     pub fn expiries(&self) -> Vec<Expiry> {
         let own = self.identity.as_ref().map(|identity| Arc::clone(&identity.current.read()));
@@ -71,6 +88,9 @@ impl TlsFiles {
         let mut troubles = Vec::from_iter(self.expiries().iter().filter_map(|it| it.trouble(now)));
         if let Some(reason) = &*self.postponed.lock() {
             let text = format!("the renewed certificate is not in use, because {reason}");
+            troubles.push(CertificateTrouble { is_invalid: false, text });
+        }
+        if let Some(text) = self.missing_client_usage() {
             troubles.push(CertificateTrouble { is_invalid: false, text });
         }
         // An expired certificate is refused too, but has its own sentence.
@@ -98,9 +118,10 @@ impl TlsFiles {
     ///
     /// # Errors
     ///
-    /// One line about a certificate that has expired or is not valid yet.
+    /// One line about a certificate that has expired, is not valid yet, or lacks a usage.
     pub fn check(&self) -> Result<(), String> {
-        check_dates(&self.expiries())
+        check_dates(&self.expiries())?;
+        self.missing_client_usage().map_or(Ok(()), Err)
     }
 
     /// Reads the files again whenever they change, and then calls `on_reload`. Logs the troubles.
@@ -145,9 +166,7 @@ impl TlsFiles {
         usage: &'static [u8],
         name: &str,
     ) -> Option<String> {
-        let has_usage =
-            |key: &CertifiedKey| Certificate::read(&key.cert[0]).is_some_and(|it| it.is_for(usage));
-        if has_usage(current) && !has_usage(new) {
+        if has_usage(current, usage) && !has_usage(new, usage) {
             return Some(format!("it lacks the extended key usage {name}"));
         }
         let cas = self.cas.as_ref()?;
@@ -165,6 +184,10 @@ fn verify(
     usage: &'static [u8],
 ) -> Result<(), rustls::Error> {
     cas.current.read().verify(&key.cert[0], &key.cert[1..], UnixTime::now(), usage)
+}
+
+fn has_usage(key: &CertifiedKey, usage: &[u8]) -> bool {
+    Certificate::read(&key.cert[0]).is_some_and(|it| it.is_for(usage))
 }
 
 fn has_name(key: &CertifiedKey, name: &ServerName<'_>) -> bool {
