@@ -115,14 +115,14 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     let mut found = small_files::check(&data_path, flags.repair).map_err(failed)?;
     if data_path.is_backup() {
         for file in Inventory::of(&data_path).map_err(failed)?.missing_files(&data_path) {
-            terminal::out(&format!("{file:?}: missing or shorter than in the original backup\n"));
+            terminal::out(&format!("{file:?}: missing or changed since the backup was made\n"));
             found.own += 1;
         }
     }
     let topics = data_path.topics().map_err(failed)?;
     let topics =
         topics.into_iter().map(|name| (name.clone(), data_path.topic_dir(&name).files(), false));
-    let replicas = data_path.chapters().map_err(failed)?.into_iter().map(|(topic, folder)| {
+    let replicas = replicas_in(&data_path).map_err(failed)?.into_iter().map(|(topic, folder)| {
         let disk = data_path.chapter_dir(&topic, &folder).disk();
         let files = TopicFiles { log: disk.clone(), compacted: disk.clone(), journal: disk };
         (format!("{topic} (replica {folder})"), files, true)
@@ -148,6 +148,13 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     Ok(found)
 }
 
+/// The topics and folders of the replicas. A start ignores stray files among them too.
+fn replicas_in(data_path: &DataPath) -> io::Result<Vec<(String, String)>> {
+    let mut all = data_path.chapters()?;
+    all.retain(|(topic, folder)| !data_path.chapter_dir(topic, folder).path().is_file());
+    Ok(all)
+}
+
 /// The findings that cost messages or state. It prints and changes nothing.
 pub(super) fn losses(data_path: &DataPath) -> io::Result<Vec<String>> {
     let mut losses = Vec::new();
@@ -160,7 +167,7 @@ pub(super) fn losses(data_path: &DataPath) -> io::Result<Vec<String>> {
         let lines = of_topic(&name, &data_path.topic_dir(&name).files(), false)?;
         losses.extend(lines.iter().map(|line| format!("{name}: {line}")));
     }
-    for (topic, folder) in data_path.chapters()? {
+    for (topic, folder) in replicas_in(data_path)? {
         let lines = replica::findings(&data_path.chapter_dir(&topic, &folder).disk())?;
         losses.extend(lines.iter().map(|line| format!("{topic} (replica {folder}): {line}")));
     }

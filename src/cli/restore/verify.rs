@@ -23,14 +23,14 @@ pub(super) fn verify(backup: &DataPath) -> io::Result<(Contents, Option<String>)
     if !missing.is_empty() {
         let files = plain(&listed(&missing, NAMED_MAX));
         return Err(io::Error::other(format!(
-            "the copy is incomplete; it lacks all or part of {files}"
+            "the copy is incomplete; these files are missing or changed: {files}"
         )));
     }
 
     let contents = Contents::of(backup)?;
     let mut losses = check::losses(backup)?;
     // Backups of release 0.4.0 have only this count, and no list of their files.
-    if contents.total() < inventory.contents().total() {
+    if contents.is_less_than(inventory.contents()) {
         losses.push(format!("it had {}, and now has {contents}", inventory.contents()));
     }
     Ok((contents, (!losses.is_empty()).then(|| plain(&listed(&losses, NAMED_MAX)))))

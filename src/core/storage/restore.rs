@@ -14,7 +14,9 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::backup::{LEVELS_MAX, MANIFEST_FILE, sync_backup};
 use crate::data_path::{DataPath, of_path, remove_dir};
-use crate::files::{DirDisk, FILE_MODE, create_dir, inherit_owner, names_in, sync_dir};
+use crate::files::{
+    DirDisk, FILE_MODE, create_dir, inherit_owner, names_in, remove_file, sync_dir,
+};
 use crate::own_files::{is_of_nsqd, is_own};
 use crate::small_files::{SmallFile, SmallFiles};
 
@@ -132,8 +134,11 @@ impl Restore {
         let top = self.data_path.dir();
         sync_backup(&self.dir)?;
         let mut replaced = self.replaced()?;
-        // Other files stay, such as keys, which the backup does not have.
-        replaced.retain(|it| is_own(it) || is_of_nsqd(it) || self.dir.join(it).exists());
+        // Other files stay, such as keys. A backup of release 0.4.0 may have outdated ones.
+        for name in replaced.extract_if(.., |it| !is_own(it) && !is_of_nsqd(it)) {
+            let outdated = self.dir.join(name);
+            if outdated.is_dir() { remove_dir(&outdated)? } else { remove_file(&outdated)? }
+        }
         let moving = top.join(MOVING_DIR);
         create_dir(&moving)?;
         sync_dir(top)?;
@@ -183,6 +188,16 @@ mod tests {
         }
         drop(restore);
         assert_eq!(names_in(dir.path()).unwrap(), [""; 0]);
+    }
+
+    #[test]
+    fn the_key_in_an_old_backup_does_not_replace_the_present_one() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("node.key"), "new").unwrap();
+        let restore = Restore::begin(DataPath::open(dir.path()).unwrap()).unwrap();
+        restore.add_file(Path::new("node.key"), &mut &b"old"[..]).unwrap();
+        restore.finish().unwrap();
+        assert_eq!(fs::read(dir.path().join("node.key")).unwrap(), b"new");
     }
 
     #[test]

@@ -43,9 +43,9 @@ impl Contents {
         Ok(contents)
     }
 
-    /// All of them, whichever node delivers them.
-    pub const fn total(self) -> u64 {
-        self.messages + self.replicas
+    /// Whether it has fewer messages of either kind.
+    pub const fn is_less_than(self, other: Self) -> bool {
+        self.messages < other.messages || self.replicas < other.replicas
     }
 
     /// Adds the messages without replicas. Notes the chapters that are only `retained` for replays.

@@ -13,14 +13,22 @@ use super::{Contents, Manifest};
 pub struct Inventory {
     #[serde(flatten)]
     manifest: Manifest,
-    /// The size of each file. Checksums would make a backup read all that it only links.
+    /// The size of each file.
     #[serde(default)]
     files: BTreeMap<String, u64>,
+    /// The CRC-32C of the files in the top folder. Logs and journals have checksums of their own.
+    #[serde(default)]
+    checksums: BTreeMap<String, u32>,
 }
 
 impl Inventory {
     pub(super) fn new(manifest: Manifest, backup: &DataPath) -> io::Result<Self> {
-        Ok(Self { manifest, files: BackupFiles::sizes_in(backup.dir())? })
+        let files = BackupFiles::sizes_in(backup.dir())?;
+        let mut checksums = BTreeMap::new();
+        for path in files.keys().filter(|path| !path.contains('/')) {
+            checksums.insert(path.clone(), checksum(backup, path)?);
+        }
+        Ok(Self { manifest, files, checksums })
     }
 
     /// Reads the inventory of a backup.
@@ -34,10 +42,20 @@ impl Inventory {
         self.manifest.contents
     }
 
-    /// The files that are gone or have become shorter.
+    /// The files that are gone, shorter or changed.
     pub fn missing_files(&self, backup: &DataPath) -> Vec<String> {
         let size_of = |path| fs::metadata(backup.dir().join(path)).ok().map(|it| it.len());
-        let missing = self.files.iter().filter(|(path, size)| size_of(*path) < Some(**size));
+        let is_changed = |path: &str| {
+            self.checksums.get(path).is_some_and(|it| checksum(backup, path).ok() != Some(*it))
+        };
+        let missing = self
+            .files
+            .iter()
+            .filter(|(path, size)| size_of(*path) < Some(**size) || is_changed(path));
         missing.map(|(path, _)| path.clone()).collect()
     }
+}
+
+fn checksum(backup: &DataPath, path: &str) -> io::Result<u32> {
+    Ok(crc32c::crc32c(&fs::read(backup.dir().join(path))?))
 }
