@@ -27,6 +27,8 @@ pub(crate) struct ChannelCursor {
     pub(crate) deferred_until: Position,
     /// Messages below this position are a replay, and do not count towards limits.
     pub(crate) new_from: Position,
+    /// The records of a replay that were pending when it began.
+    pub(crate) unfinished_in_replay: Ranges,
     pub(crate) oldest: Option<Head>,
     /// Messages that are finished at other nodes.
     pub(crate) elsewhere: Ranges,

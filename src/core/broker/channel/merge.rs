@@ -9,6 +9,7 @@ use grapevine_storage::{Disk, LogId, Position, Record};
 use super::Channel;
 use crate::clock::Stamp;
 use crate::cursor::ChannelCursor;
+use crate::in_flight::PendingMessage;
 use crate::topic::gauge::first_at;
 use crate::topic_log::TopicLogs;
 
@@ -32,7 +33,9 @@ impl Channel {
         let mut until_id = u64::MAX;
         for log_id in self.cursors.readable().filter(|log_id| logs.get(*log_id).is_some()) {
             let cursor = self.cursors.get(log_id)?;
-            let first = (head(cursor).unwrap_or(0), cursor.is_replaying(), log_id);
+            let is_replayed =
+                cursor.is_replaying() && !cursor.unfinished_in_replay.contains(cursor.next.seq);
+            let first = (head(cursor).unwrap_or(0), is_replayed, log_id);
             if let Some(other) = oldest {
                 until_id = until_id.min(first.max(other).0);
             }
@@ -59,6 +62,7 @@ impl Channel {
         !cursor.elsewhere.contains(record.position.seq)
             && self.last_merged.replace(stamp) == Some(stamp)
             && record.position < cursor.new_from
+            && !cursor.unfinished_in_replay.contains(record.position.seq)
             && !cursor.kept.contains(record.position.seq)
             && (record.deliver_at == 0 || cursor.lacks_deferred_at(record.position))
     }
@@ -66,6 +70,19 @@ impl Channel {
     /// Notes that the records of a log before `end` belong to a replay, and so do not expire.
     pub(crate) fn resume_replay(&mut self, log_id: LogId, end: Position) {
         self.cursors.change(log_id, |cursor| cursor.new_from = end.min(cursor.end));
+    }
+
+    /// Notes the pending messages of chapters that a seek is going to read again. None may give way
+    /// to a finished copy, because a replay without a retention ends when its chapter moves.
+    pub(crate) fn note_unfinished(&mut self, is_read_again: impl Fn(&PendingMessage) -> bool) {
+        let all = self.pending.iter().map(|(_, pending)| pending);
+        let read_again = all.filter(|it| it.log_id.is_chapter() && is_read_again(it));
+        let mut records = Vec::from_iter(read_again.map(|it| (it.log_id, it.position.seq)));
+        records.sort_unstable();
+        for of_log in records.chunk_by(|a, b| a.0 == b.0) {
+            let seqs = of_log.iter().map(|&(_, seq)| (seq, seq + 1)).collect();
+            self.cursors.change(of_log[0].0, |cursor| cursor.unfinished_in_replay.union(&seqs));
+        }
     }
 
     /// Lets a new replay begin with any message.

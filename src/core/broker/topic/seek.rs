@@ -277,6 +277,7 @@ impl<D: Disk> Topic<D> {
         }
 
         let keeps = |pending: &PendingMessage| seek.keeps(pending, steps.get(&pending.log_id));
+        channel.note_unfinished(|pending| !keeps(pending));
         match seek.coverage {
             Coverage::AllLogs => channel.keep_pending(keeps, wakes),
             Coverage::Chapter(_) => {

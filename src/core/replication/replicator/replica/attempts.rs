@@ -26,9 +26,8 @@ impl Replica {
         prior_attempts.retain(|&seq, attempt| {
             let before = known.get(&seq);
             // The number falls if a delivery is taken back, or if a replay begins the message anew.
-            // The due time falls when a lease ends.
-            let has_fallen = before.is_some_and(|before| before.is_after(Some(attempt)));
-            let is_new = !is_finished(&readers, seq) && (attempt.is_after(before) || has_fallen);
+            // The due time may move either way when a lease ends, even by less than a second.
+            let is_new = !is_finished(&readers, seq) && before != Some(attempt);
             if is_new {
                 known.insert(seq, *attempt);
             }
