@@ -8,6 +8,7 @@ mod requests;
 mod running;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_broker::{DeadLetter, DeadReason, Overflow, Rules};
@@ -26,6 +27,9 @@ const ATTEMPTS_GROW: Rule = Rule::new("W2", "attempts-grow");
 const DIES_OF_FAILURES: Rule = Rule::new("W3", "dies-of-failures");
 const ENDS: Rule = Rule::new("W4", "job-ends");
 const STAYS_FINISHED: Rule = Rule::new("W5", "stays-finished");
+
+/// The time in which the sides of a healed partition compare their settings.
+const REJOIN_TIME: Duration = Duration::from_secs(3);
 
 /// A message as its publisher knows it.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +89,8 @@ pub(crate) struct WorkerLedger {
     letters: Vec<DeadLetter>,
     requests: Requests,
     has_had_fault: bool,
+    /// The times in which a request may not have reached all nodes.
+    partitions: Vec<Range<u64>>,
 }
 
 impl WorkerLedger {
@@ -98,6 +104,7 @@ impl WorkerLedger {
             letters: Vec::new(),
             requests: Requests::default(),
             has_had_fault: false,
+            partitions: Vec::new(),
         }
     }
 
@@ -121,6 +128,10 @@ impl WorkerLedger {
     /// Notes a crash or a partition. It may repeat jobs, and take back their last attempts.
     pub(crate) const fn note_fault(&mut self) {
         self.has_had_fault = true;
+    }
+
+    pub(crate) fn note_partition(&mut self, now: u64, lasts: Duration) {
+        self.partitions.push(now..now + nanos(lasts + REJOIN_TIME));
     }
 
     /// W1, W2 and W5: checks a job that a worker at `node` has got.
@@ -291,7 +302,10 @@ impl WorkerLedger {
     pub(crate) fn may_be_dropped_on_request(&self, number: u64, channel: u32) -> bool {
         let returned_at = self.jobs.get(&(number, channel)).and_then(|job| job.returned_at);
         self.messages.get(&number).is_some_and(|&Published { sent_at, .. }| {
+            let mut partitions =
+                self.partitions.iter().filter(|it| returned_at.is_some_and(|at| it.contains(&at)));
             self.requests.may_drop(channel, sent_at, returned_at.unwrap_or(sent_at))
+                || partitions.any(|it| self.requests.drops_during(channel, sent_at, it))
         })
     }
 

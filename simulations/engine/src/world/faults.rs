@@ -33,6 +33,9 @@ impl World<'_> {
                 && !matches!(timed.fault, Fault::Start { .. })
             {
                 workers.note_fault();
+                if let (Fault::Partition { .. }, Some(lasts)) = (&timed.fault, timed.lasts) {
+                    workers.note_partition(self.now, lasts);
+                }
             }
             brokers.note_fault_for_homes(&timed.fault);
         }

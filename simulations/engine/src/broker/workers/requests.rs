@@ -1,5 +1,6 @@
 //! The requests of operators that may drop a job, hold it up, or bring it again.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::broker::requests::SKEW_NS_MAX;
@@ -52,6 +53,13 @@ impl Requests {
             Effect::Replay { from, drops } => {
                 drops && sent_at < from + SKEW_NS_MAX && entered_at < made.at + nanos(DROP_TIME)
             }
+        })
+    }
+
+    /// Whether a seek has asked to drop the jobs of that age during a `fault`.
+    pub(super) fn drops_during(&self, channel: u32, sent_at: u64, fault: &Range<u64>) -> bool {
+        self.of(channel).filter(|made| fault.contains(&made.at)).any(|made| {
+            matches!(made.effect, Effect::Replay { from, drops: true } if sent_at < from + SKEW_NS_MAX)
         })
     }
 
