@@ -57,6 +57,8 @@ pub(crate) struct ReplayLedger {
     progress: BTreeMap<(u64, u32), Progress>,
     /// The messages and channels with a FIN that may still settle.
     recent_finishes: Vec<(u64, u32)>,
+    /// Those of them that had a lease. A primary that is down learns of such a FIN later.
+    finished_leases: BTreeSet<(u64, u32)>,
     /// The messages and channels for which a replay has undone a FIN.
     reopened: BTreeSet<(u64, u32)>,
     /// The last delivery of each topic and channel, in ns of the run.
@@ -80,7 +82,12 @@ impl ReplayLedger {
     }
 
     /// Notes a request that a node has accepted.
-    pub(crate) fn requested(&mut self, replay: Replay) {
+    pub(crate) fn requested(&mut self, mut replay: Replay) {
+        for &(number, channel) in &self.finished_leases {
+            if self.messages.get(&number).is_some_and(|it| replay.is_of(it.topic, channel)) {
+                replay.note_spared(number);
+            }
+        }
         self.replays.push(replay);
     }
 
@@ -143,6 +150,7 @@ impl ReplayLedger {
                 Progress::Finished(_) | Progress::Delivered | Progress::Settled => {}
             }
         }
+        self.finished_leases.retain(|key| self.recent_finishes.contains(key));
     }
 
     fn covering(&self, number: u64, channel: u32) -> impl Iterator<Item = &Replay> {
@@ -250,6 +258,7 @@ impl ReplayLedger {
 
     /// Notes the end of a job with a lease. The replays so far need not deliver it once more.
     pub(crate) fn finished_lease(&mut self, number: u64, topic: u32, channel: u32) {
+        self.finished_leases.insert((number, channel));
         for replay in self.replays.iter_mut().filter(|replay| replay.is_of(topic, channel)) {
             replay.note_spared(number);
         }
