@@ -195,8 +195,12 @@ impl MissingNodes {
 fn factors_after_failover(heard: &[SurveyedNode], id: &str) -> Option<ReplicationFactors> {
     let reports = || heard.iter().filter_map(SurveyedNode::report);
     let backlogs = reports().flat_map(|it| &it.neighbours).filter(|it| it.node == id);
-    let last = backlogs.min_by_key(|it| it.milliseconds)?.backlog;
-    if last.only_here > 0 || !reports().all(|it| it.has_failed_over) {
+    let had_replicas = match backlogs.min_by_key(|it| it.milliseconds) {
+        Some(last) => last.backlog.only_here == 0,
+        // With `safety`, it has acknowledged nothing alone.
+        None => reports().all(|it| it.protection.as_ref().is_some_and(|it| it.min_replicas > 1)),
+    };
+    if !had_replicas || !reports().all(|it| it.has_failed_over) {
         return None;
     }
     Some(ReplicationFactors {
