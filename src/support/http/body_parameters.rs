@@ -57,7 +57,8 @@ pub(crate) async fn drop_body(
 fn has_parameters(body: &[u8], own: SingleValued) -> bool {
     let body = String::from_utf8_lossy(body);
     match own {
-        // Some libraries send these for a request without content.
+        SingleValued::AllBut([]) => body.contains(['=', ':']),
+        // A list of ids may have neither. Some libraries send these for a request without content.
         SingleValued::AllBut(_) => !["", "{}", "[]", "null", "\"\""].contains(&body.trim()),
         SingleValued::Only(names) => names.iter().any(|name| {
             let is_field = |pair: &str| pair.split_once('=').is_some_and(|(key, _)| key == *name);
