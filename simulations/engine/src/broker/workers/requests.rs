@@ -59,7 +59,8 @@ impl Requests {
     /// Whether a seek has asked to drop the jobs of that age during a `fault`.
     pub(super) fn drops_during(&self, channel: u32, sent_at: u64, fault: &Range<u64>) -> bool {
         self.of(channel).filter(|made| fault.contains(&made.at)).any(|made| {
-            matches!(made.effect, Effect::Replay { from, drops: true } if sent_at < from + SKEW_NS_MAX)
+            let Effect::Replay { from, drops } = made.effect else { return false };
+            drops && sent_at < from + SKEW_NS_MAX
         })
     }
 
