@@ -16,7 +16,7 @@ use grapevine_tools::command_line::{Started, ended};
 
 #[derive(Clone, Debug, Parser)]
 pub(super) struct RestoreFlags {
-    /// restore although the data path has files; the node's move to its folder before-restore.N
+    /// restore although the data path is not empty; the node's files move to before-restore.N in it
     #[arg(long)]
     replace: bool,
     /// with -replace: delete those files instead, once the backup has proved intact
