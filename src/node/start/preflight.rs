@@ -4,7 +4,7 @@
 //! Each function fails with one line that names the flag, the file and what is wrong.
 
 use grapevine_auth::AuthFile;
-use grapevine_config::{GatewayOptions, LookupdOptions, Options};
+use grapevine_config::{Address, GatewayOptions, LookupdOptions, Options};
 
 use crate::cluster_settings::policy_file::check_file;
 use crate::start::gossip::check_key_file;
@@ -49,7 +49,20 @@ pub fn certificate_file(path: &str) -> Result<(), String> {
     grapevine_net::tls::check_pem_file(path)
 }
 
+/// Checks that a unix socket has a directory in which it can be created.
+fn socket_directory(flag: &str, address: &Address) -> Result<(), String> {
+    let Address::Unix(path) = address else { return Ok(()) };
+    match path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        Some(parent) if !parent.is_dir() => {
+            Err(format!("--{flag} {path:?} is a unix socket, and {parent:?} is not a directory"))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn client_port(options: &Options) -> Result<(), String> {
+    socket_directory("tcp-address", &options.tcp_address)?;
+    socket_directory("http-address", &options.http_address)?;
     let tls = Tls::open(options)?;
     tls.files().check()?;
     Authenticator::open(options, &tls).map(drop)

@@ -125,7 +125,8 @@ impl Options {
         for (flag, address) in nsqd {
             let Address::Unix(path) = address else { continue };
             let text = path.to_string_lossy();
-            if text.contains(':') && !text.contains('/') {
+            let is_url = text.contains("://");
+            if is_url || text.contains(':') && !text.contains('/') {
                 return Err(malformed(flag, &text));
             }
         }

@@ -153,6 +153,8 @@ fn a_config_file_is_checked_beside_the_node_that_uses_its_data_path() {
         ("policy_file = '/nowhere'", "--policy-file \"/nowhere\""),
         ("auth_file = '/nowhere'", "--auth-file \"/nowhere\""),
         ("gossip_key_file = '/nowhere'", "--gossip-key-file \"/nowhere\""),
+        ("http_address = 'http://127.0.0.1:4151'", "is not host:port"),
+        ("tcp_address = '~/nsqd.sock'", "is a unix socket, and \"~\" is not a directory"),
     ] {
         let (code, output) = check(line);
         assert!(code == Some(1) && output.contains(said), "{line}: {output}");
