@@ -73,9 +73,17 @@ def work_over_http(member: Member, work: Work) -> None:
                 work.done.append(None)
 
 
+def keepalive_probes() -> int:
+    lines = Path("/proc/net/netstat").read_text().splitlines()
+    names, values = (line.split() for line in lines if line.startswith("TcpExt:"))
+    return int(values[names.index("TCPKeepAlive")])
+
+
 def packets() -> int:
+    """Leaves out TCP's probes and their answers. They come in a burst every 15 s, which the idle time may miss."""
     lines = Path("/proc/net/dev").read_text().splitlines()
-    return next(int(line.split(":")[1].split()[1]) for line in lines if line.strip().startswith("lo:"))
+    total = next(int(line.split(":")[1].split()[1]) for line in lines if line.strip().startswith("lo:"))
+    return total - 2 * keepalive_probes()
 
 
 def use_during(nodes: Sequence[Node], action: Callable[[], object]) -> tuple[float, float, float]:
