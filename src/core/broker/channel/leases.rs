@@ -157,7 +157,11 @@ impl Channel {
         let ids = self.pending.held_too_long(now.mono);
         for &id in &ids {
             // Its answer may have been lost with a node, so this does not end its last attempt.
-            let Some(pending) = self.pending.take_held(id) else { continue };
+            let Some(mut pending) = self.pending.take_held(id) else { continue };
+            if self.rules.message_ttl.is_some() {
+                // Without any attempt it would pass for undelivered after a move, and expire.
+                pending.attempts = pending.attempts.max(1);
+            }
             let backoff = self.rules.backoff_after(id, pending.attempts);
             self.defer(pending, now.after(backoff));
         }

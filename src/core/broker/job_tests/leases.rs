@@ -49,6 +49,14 @@ fn a_last_attempt_comes_again_if_its_lease_times_out_because_the_answer_may_be_l
 }
 
 #[test]
+fn an_only_attempt_that_times_out_makes_a_dead_letter_if_the_job_could_expire() {
+    let (mut bench, _) = leased(Rules { message_ttl: Some(10 * MINUTE), ..attempts(1) });
+    bench.set_ready(1, 0);
+    bench.pass(MINUTE + 2 * SECOND);
+    assert_eq!(bench.dead_letters().len(), 1);
+}
+
+#[test]
 fn a_requeue_of_the_last_attempt_makes_a_dead_letter() {
     let (mut bench, job) = leased(attempts(1));
     bench.requeue(&job, SECOND);
