@@ -75,6 +75,8 @@ pub(crate) struct ChapterInfo {
     pub(crate) replays: ChapterReplays,
     /// The late messages whose retries are stored too. No replay delivers them.
     repeats: Ranges,
+    /// Whether it has the mark [`Reader::Compacted`]. The id of its log says so only at its writer.
+    is_compacted: bool,
     updates: ChapterUpdates,
 }
 
@@ -117,16 +119,31 @@ impl ChapterInfo {
             retained_from: None,
             replays: ChapterReplays::default(),
             repeats: Ranges::new(),
+            is_compacted: false,
             updates: ChapterUpdates::default(),
         }
     }
 
-    /// Takes from the chapter's state what is retained and replayed.
+    /// Tells the replicas that this new chapter is for compaction.
+    pub(crate) fn mark_compacted(&mut self) {
+        self.is_compacted = true;
+        // A state without readers keeps all records, so a finished mark must not be its first one.
+        if self.has_listed() {
+            self.newly_listed.push((Reader::Compacted, Ranges::all()));
+        }
+    }
+
+    pub(crate) const fn is_compacted(&self) -> bool {
+        self.is_compacted
+    }
+
+    /// Takes from the chapter's state what is retained and replayed, and whether it is compacted.
     pub(crate) fn adopt_retained(&mut self, finished: &Finished) {
         if let Some(done) = finished.get(&Reader::Retention) {
             self.apply_remote_retention(done);
         }
         self.replays = ChapterReplays::found(finished);
+        self.is_compacted = finished.contains_key(&Reader::Compacted);
     }
 
     /// Takes what another node has reported for the retention.
@@ -169,12 +186,12 @@ impl ChapterInfo {
         }
     }
 
-    /// Tells the replicas that a channel gets the records from `first` on again, if they retain
+    /// Tells the replicas that a channel gets all records but `left_out` again, if they retain
     /// them. The chapter is released up to `high_watermark`.
     pub(crate) fn begin_replay(
         &mut self,
         channel: &ChannelName,
-        first: u64,
+        mut left_out: Ranges,
         high_watermark: u64,
         mark: ReplayMark,
     ) {
@@ -189,7 +206,7 @@ impl ChapterInfo {
             self.apply_remote_progress(channel, &Ranges::below(high_watermark));
         }
 
-        let mut left_out = Ranges::below(first.max(retained_from));
+        left_out.insert(0, retained_from);
         left_out.union(&self.repeats);
         self.newly_listed.push((Reader::Replay(mark), left_out));
         self.replays.begin(channel, mark);

@@ -186,6 +186,8 @@ pub(crate) struct PendingCopy {
     /// The seq of each record in the new chapter. `None`: it is damaged.
     seqs: BTreeMap<Location, Option<u64>>,
     count: u64,
+    /// A returned dead letter has a new id and its old time, so the two orders can differ.
+    is_sorted_by_time: bool,
 }
 
 impl PendingCopy {
@@ -205,9 +207,19 @@ impl PendingCopy {
         if !is_ordered && let Some((first_beyond, _)) = attempted.nth(moved_max) {
             all.truncate(first_beyond);
         }
+        let is_sorted_by_time = all.is_sorted_by_key(|pending| pending.stamp().timestamp);
         let mut left = Vec::from_iter(all.into_iter().rev().map(PendingMessage::location));
         left.dedup();
-        (!left.is_empty()).then(|| Self { left, seqs: BTreeMap::new(), count: 0 })
+        (!left.is_empty()).then(|| Self {
+            left,
+            seqs: BTreeMap::new(),
+            count: 0,
+            is_sorted_by_time,
+        })
+    }
+
+    pub(crate) const fn is_sorted_by_time(&self) -> bool {
+        self.is_sorted_by_time
     }
 
     fn read<D: Disk>(&mut self, logs: &mut TopicLogs<D>, batch: &mut Batch) -> io::Result<bool> {

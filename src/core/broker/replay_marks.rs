@@ -31,7 +31,11 @@ impl ChapterReplays {
                     running.retain(|replay| finished[replay] != Ranges::all());
                     replays.running.insert(channel.clone(), running);
                 }
-                Reader::Backlog | Reader::Retention | Reader::Assumed | Reader::Unknown(_) => {}
+                Reader::Backlog
+                | Reader::Retention
+                | Reader::Assumed
+                | Reader::Compacted
+                | Reader::Unknown(_) => {}
             }
         }
         replays

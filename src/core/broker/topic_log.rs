@@ -93,6 +93,11 @@ impl<D: Disk> TopicLog<D> {
         self.chapter.as_ref().map(|chapter| chapter.role)
     }
 
+    /// Whether this is a compacted chapter of any writer. Its messages are not sorted by time.
+    pub(crate) fn is_compacted_chapter(&self) -> bool {
+        self.chapter.as_ref().is_some_and(ChapterInfo::is_compacted)
+    }
+
     /// Whether a pause, or the lack of a channel, holds back the messages of this log.
     pub(crate) fn may_hold_back(&self) -> bool {
         self.chapter

@@ -18,6 +18,7 @@ use crate::{Now, Overflow, Pattern, Policies, Policy, PullLimits, Rules, Seek, T
 use node::Node;
 
 mod cases;
+mod compacted;
 mod damage;
 mod node;
 

@@ -27,6 +27,9 @@ pub enum Reader {
     Replay(ReplayMark),
     /// Says that a node has only assumed the list of channels. It has finished all records.
     Assumed,
+    /// Says that the chapter has compacted messages and returned dead letters, which are not sorted
+    /// by time. It has finished all records.
+    Compacted,
     /// An entry of a later release. It is kept and passed on.
     Unknown(ChannelName),
 }
@@ -46,6 +49,7 @@ pub struct ReplayMark {
 const BACKLOG: &str = "backlog#ephemeral";
 const RETENTION: &str = "retained#ephemeral";
 const ASSUMED: &str = "assumed#ephemeral";
+const COMPACTED: &str = "compacted#ephemeral";
 
 impl Reader {
     /// The reader for a durable channel.
@@ -67,7 +71,11 @@ impl Reader {
         match self {
             Self::Channel(name) => **name == *channel,
             Self::Replay(mark) => mark.is_of(channel),
-            Self::Backlog | Self::Retention | Self::Assumed | Self::Unknown(_) => false,
+            Self::Backlog
+            | Self::Retention
+            | Self::Assumed
+            | Self::Compacted
+            | Self::Unknown(_) => false,
         }
     }
 
@@ -78,6 +86,7 @@ impl Reader {
             Self::Backlog => BACKLOG.to_owned(),
             Self::Retention => RETENTION.to_owned(),
             Self::Assumed => ASSUMED.to_owned(),
+            Self::Compacted => COMPACTED.to_owned(),
             Self::Replay(mark) => mark.encode(),
         }
     }
@@ -89,6 +98,7 @@ impl Reader {
             BACKLOG => Self::Backlog,
             RETENTION => Self::Retention,
             ASSUMED => Self::Assumed,
+            COMPACTED => Self::Compacted,
             _ if !valid.is_ephemeral() => Self::Channel(valid),
             _ => ReplayMark::decode(name).map_or(Self::Unknown(valid), Self::Replay),
         })
@@ -135,6 +145,7 @@ mod tests {
             (Reader::Backlog, "backlog#ephemeral"),
             (Reader::Retention, "retained#ephemeral"),
             (Reader::Assumed, "assumed#ephemeral"),
+            (Reader::Compacted, "compacted#ephemeral"),
             (Reader::Replay(mark), "replay.00000000000000ab.18f#ephemeral"),
             (Reader::Unknown(name("replay.ab.18f#ephemeral")), "replay.ab.18f#ephemeral"),
         ] {

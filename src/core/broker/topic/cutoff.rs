@@ -13,16 +13,19 @@ use crate::clock::{Now, Stamp};
 use crate::topic::{Topic, Wakes};
 
 /// Where the messages end that `is_older` selects at the beginning of a log. It reads the first
-/// record of some files, and one file up to that place.
+/// record of some files, and one file up to that place. Of a compacted chapter it reads all files
+/// up to there, because the first record of a file says nothing about the earlier ones.
 ///
 /// # Errors
 ///
 /// The log cannot be read.
 pub fn end_of_older<D: Disk>(
     log: &mut Log<D>,
+    is_compacted: bool,
     is_older: impl Fn(Stamp) -> bool,
 ) -> io::Result<Position> {
-    let firsts = Vec::from_iter(log.segments().iter().map(|segment| segment.first));
+    let sorted_files = if is_compacted { Vec::new() } else { log.segments() };
+    let firsts = Vec::from_iter(sorted_files.iter().map(|segment| segment.first));
     let older =
         firsts.iter().take_while(|it| first_at(log, **it, &mut None).is_some_and(&is_older));
     let mut end = older.last().copied().unwrap_or_else(|| log.start());
@@ -82,7 +85,8 @@ impl<D: Disk> Topic<D> {
         for (id, log) in self.logs.iter_mut() {
             if !id.is_compacted() && log.role() != Some(Role::Demoted) {
                 let is_older = |stamp| steps.published(stamp, now) < cutoff;
-                ends.insert(id, end_of_older(&mut log.records, is_older)?);
+                let is_compacted = log.is_compacted_chapter();
+                ends.insert(id, end_of_older(&mut log.records, is_compacted, is_older)?);
             }
         }
         Ok(ends)

@@ -261,6 +261,9 @@ impl<D: Disk> Topic<D> {
         if is_retained && self.retains_in_chapters() {
             known.channels.insert(Reader::Retention, Ranges::new());
         }
+        if matches!(export.messages(), Messages::Pending(copy) if !copy.is_sorted_by_time()) {
+            known.channels.insert(Reader::Compacted, Ranges::all());
+        }
         // The originals have had these replays. A list without readers must stay empty.
         if self.retains_in_chapters() && !known.channels.is_empty() {
             known.channels.extend(self.replays.earlier());

@@ -45,6 +45,9 @@ impl<D: Disk> Topic<D> {
             return None;
         }
         known.channels.extend(log.chapter.as_ref()?.replays.all_finished());
+        if log.is_compacted_chapter() {
+            known.channels.insert(Reader::Compacted, Ranges::all());
+        }
         Some(known)
     }
 }

@@ -130,6 +130,9 @@ impl<D: Disk> Topic<D> {
         let id = self.next_log_id(purpose);
         let mut chapter = ChapterInfo::begun(name, new.listed, began_as_backlog);
         self.replays.mark_new(&mut chapter);
+        if is_compacted {
+            chapter.mark_compacted();
+        }
         self.logs.insert(id, TopicLog::new(log, Position::default(), Some(chapter)));
         self.chapters.open(purpose, id);
         Ok(id)

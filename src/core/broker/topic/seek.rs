@@ -5,6 +5,8 @@
 //! under the topic's lock. Until the channel has passed them, its checkpoints tell the next start
 //! to search there. Messages that were deferred in the meantime may then be delivered twice.
 
+mod compacted;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
@@ -70,6 +72,8 @@ pub struct Seek {
     mark: Option<ReplayMark>,
     coverage: Coverage,
     searches: BTreeMap<LogId, Search>,
+    /// The records to drop in each compacted chapter of another node.
+    older: BTreeMap<LogId, Ranges>,
 }
 
 /// The search in one log.
@@ -77,11 +81,19 @@ pub struct Seek {
 struct Search {
     /// All messages before this position come before the target.
     from: Position,
+    /// How far a compacted chapter has been read.
+    read_until: Position,
     /// No file that begins at this seq or later begins before the target.
     until: u64,
     is_over: bool,
     /// The message at `from`, once the search is over.
     found: Option<Stamp>,
+}
+
+impl Search {
+    const fn new(from: Position) -> Self {
+        Self { from, read_until: from, until: u64::MAX, is_over: false, found: None }
+    }
 }
 
 /// A seek in one log: the new position, the current position and the high watermark.
@@ -102,7 +114,14 @@ impl Seek {
     /// `drops`, or for [`Target::Newest`].
     pub fn new(target: Target, drops: bool) -> Self {
         let drops = drops || target == Target::Newest;
-        Self { target, drops, mark: None, coverage: Coverage::AllLogs, searches: BTreeMap::new() }
+        Self {
+            target,
+            drops,
+            mark: None,
+            coverage: Coverage::AllLogs,
+            searches: BTreeMap::new(),
+            older: BTreeMap::new(),
+        }
     }
 
     /// Creates the seek for a replay that the cluster has recorded. It leaves out the chapters that
@@ -113,7 +132,7 @@ impl Seek {
 
     /// Ends the search in a log whose position is known.
     pub(super) fn set_found(&mut self, id: LogId, from: Position) {
-        self.searches.insert(id, Search { from, until: u64::MAX, is_over: true, found: None });
+        self.searches.insert(id, Search { is_over: true, ..Search::new(from) });
     }
 
     /// Ends the search in a log that cannot be read. The channel goes to where that has got, which
@@ -168,14 +187,16 @@ impl<D: Disk> Topic<D> {
         let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log)) else {
             return Ok(true);
         };
+        if log.is_compacted_chapter() {
+            seek.search_compacted(id, log, &self.settings.clock_steps, now)?;
+            return Ok(false);
+        }
         // The files may have more than the replicas retain. The next primary would skip that part.
         let chapter = log.chapter.as_ref().filter(|_| retains_in_chapters);
         let first_retained = chapter.and_then(ChapterInfo::replicas_retain_from).unwrap_or(0);
         let high_watermark = log.high_watermark;
         let target = seek.target;
-        let begun =
-            Search { from: Position::default(), until: u64::MAX, is_over: false, found: None };
-        let search = seek.searches.entry(id).or_insert(begun);
+        let search = seek.searches.entry(id).or_insert(Search::new(Position::default()));
         search.from = match target {
             Target::Newest => high_watermark,
             _ => search.from.max(log.replay_start()).min(high_watermark),
@@ -229,6 +250,8 @@ impl<D: Disk> Topic<D> {
                 let finished = cursor.elsewhere.count(step.next.seq, step.to.seq);
                 passed = passed.saturating_sub(skipped + finished);
                 waiting -= cursor.depth();
+                let unfinished = seek.older_in(id).without(&cursor.elsewhere);
+                passed += unfinished.count(step.to.max(step.next).seq, step.end.seq);
             }
             waiting += step.end.seq - step.to.seq - step.repeats.count(step.to.seq, step.end.seq);
             dropped += passed;
@@ -239,7 +262,9 @@ impl<D: Disk> Topic<D> {
                 // One that lies ahead of the cursor was counted with the unread ones.
                 waiting += u64::from(step.is_none_or(|it| pending.position < it.to));
             } else {
-                dropped += u64::from(step.is_none_or(|it| pending.position < it.to.min(it.next)));
+                let is_dropped = |it: &Step| pending.position < it.to || seek.is_older(pending);
+                dropped +=
+                    u64::from(step.is_none_or(|it| pending.position < it.next && is_dropped(it)));
             }
         }
         let dropped = dropped.min(before);
@@ -274,6 +299,9 @@ impl<D: Disk> Topic<D> {
             fresh.is_handed_over = log.chapter.as_ref().is_some_and(|it| it.is_suspended);
             channel.go_to(id, fresh, step);
             channel.report_finished(id, 0, if seek.drops { step.to.seq } else { 0 });
+            for (from, until) in seek.older_in(id).iter() {
+                channel.report_finished(id, from, until);
+            }
         }
 
         let keeps = |pending: &PendingMessage| seek.keeps(pending, steps.get(&pending.log_id));
@@ -321,7 +349,12 @@ impl<D: Disk> Topic<D> {
                 // The retention may be newer than the chapter's last updates.
                 chapter.retain_from(log.records.start().seq, end);
             }
-            chapter.begin_replay(name, target.seq, end, mark);
+            let mut left_out = seek.older_in(id);
+            left_out.insert(0, target.seq);
+            chapter.begin_replay(name, left_out, end, mark);
+        }
+        if seek.coverage == Coverage::AllLogs {
+            self.mark_own_compacted(mark);
         }
     }
 
@@ -348,7 +381,9 @@ impl<D: Disk> Topic<D> {
             let end = log.high_watermark;
             let cursor = channel.cursors().get(id);
             let next = cursor.map_or(end, |cursor| cursor.next);
-            let repeats = log.chapter.as_ref().map(|it| it.repeats().clone()).unwrap_or_default();
+            let mut repeats =
+                log.chapter.as_ref().map(|it| it.repeats().clone()).unwrap_or_default();
+            repeats.union(&seek.older_in(id));
 
             // Another node may have finished records that this channel has not reached.
             let elsewhere = cursor.map(|it| it.elsewhere.without(&repeats)).unwrap_or_default();
@@ -379,6 +414,7 @@ impl Seek {
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match (step, self.coverage) {
             (Some(step), _) if self.drops && pending.position < step.target => false,
+            (Some(_), _) if self.is_older(pending) => false,
             (Some(step), _) => pending.position < step.kept_until || pending.has_run(),
             (None, Coverage::AllLogs) => !(self.drops && self.target.is_after(pending.stamp())),
             (None, Coverage::Chapter(_)) => true,

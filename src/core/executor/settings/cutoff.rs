@@ -46,8 +46,12 @@ impl Cutoff {
     }
 
     /// Where the records end in a log that are older than the request.
-    pub(super) fn end_in<D: Disk>(self, log: &mut Log<D>) -> io::Result<Position> {
-        let end = end_of_older(log, |stamp| stamp.timestamp < self.wall());
+    pub(super) fn end_in<D: Disk>(
+        self,
+        log: &mut Log<D>,
+        is_compacted: bool,
+    ) -> io::Result<Position> {
+        let end = end_of_older(log, is_compacted, |stamp| stamp.timestamp < self.wall());
         log.go_idle();
         end
     }

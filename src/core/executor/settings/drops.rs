@@ -170,8 +170,9 @@ impl<H: Host> Executor<'_, H> {
         }
         let chapters = self.host().replicator().chapter_names(topic.name());
         for chapter in &chapters {
+            let is_compacted = self.is_compacted(chapter);
             if let Some(Place::Replica(replica)) = self.places().get(chapter)
-                && let Ok(first) = replica.with_log(|log| cutoff.end_in(log))
+                && let Ok(first) = replica.with_log(|log| cutoff.end_in(log, is_compacted))
             {
                 self.note_replicated_ids(chapter, first);
             }

@@ -202,14 +202,20 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
+    pub(super) fn is_compacted(self, chapter: &Chapter) -> bool {
+        let replicator = self.host().replicator();
+        replicator.finished(chapter).is_some_and(|all| all.contains_key(&Reader::Compacted))
+    }
+
     /// The number of records at the beginning of a replica that a request covers. It is 0 for a
     /// chapter that a topic delivers, because that drops them itself.
     fn covered_records(self, chapter: &Chapter, cutoff: Cutoff) -> io::Result<u64> {
+        let is_compacted = self.is_compacted(chapter);
         let covered = |log: &mut Log<DiskOf<H>>| {
             if cutoff.covers_all() {
                 return Ok(log.end().seq);
             }
-            let end = cutoff.end_in(log)?;
+            let end = cutoff.end_in(log, is_compacted)?;
             // Records that the log lacks at its beginning are older only if its first one is.
             Ok(if end > log.start() { end.seq } else { 0 })
         };
