@@ -131,6 +131,16 @@ impl PendingMessage {
     }
 }
 
+/// The attempts that count for a message whose delivery has not failed, with `max_attempts`. A last
+/// attempt is taken back, so that it can be repeated.
+pub(crate) fn attempts_without_failure(attempts: u16, max: u16) -> u16 {
+    if max == 1 && attempts > 1 {
+        // The limit was lowered. Without any attempt, the job would pass for new and could expire.
+        return 1;
+    }
+    attempts.min(max - 1)
+}
+
 /// One message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct InFlightEntry {

@@ -16,7 +16,7 @@ pub(crate) use self::changes::{Changes, Slot};
 use self::deferred::{Deferred, Key, key_of};
 use self::requeued::Requeued;
 use crate::clock::{Due, Now};
-use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
+use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn, attempts_without_failure};
 use crate::key_queues::KeyQueues;
 use crate::pending_positions::PendingPositions;
 
@@ -208,7 +208,7 @@ impl PendingMessages {
     pub(crate) fn attempts_to_store(&self, slot: Slot, attempts: u16) -> u16 {
         match (slot, self.attempts_max) {
             (Slot::InFlight(id), Some(max)) if !self.in_flight.holds(id, NO_CONSUMER) => {
-                attempts.min(max - 1)
+                attempts_without_failure(attempts, max)
             }
             _ => attempts,
         }

@@ -18,7 +18,7 @@ use grapevine_leases::Disconnect;
 
 use super::Channel;
 use crate::consumers::Consumer;
-use crate::in_flight::PendingMessage;
+use crate::in_flight::{PendingMessage, attempts_without_failure};
 use crate::{ConsumerId, Now, Rules, Wakes, WorkerState};
 
 /// The number of lost workers after which a message is delivered alone, unless its last attempt
@@ -41,7 +41,7 @@ pub(super) fn note_loss(message: &mut PendingMessage, why: Disconnect, rules: &R
         return is_failure;
     };
     if message.attempts >= attempts_max && why != Disconnect::WorkerWithOne {
-        message.attempts = attempts_max - 1;
+        message.attempts = attempts_without_failure(message.attempts, attempts_max);
         is_failure = false;
     }
     if matches!(why, Disconnect::WorkerWithOne | Disconnect::WorkerWithSeveral) {

@@ -9,7 +9,7 @@ use grapevine_storage::LogId;
 
 use super::Channel;
 use super::isolation::note_loss;
-use crate::in_flight::{PendingMessage, Turn};
+use crate::in_flight::{PendingMessage, Turn, attempts_without_failure};
 use crate::{ConsumerId, Now, Unanswered, Wakes};
 
 /// The side of the consumers.
@@ -113,7 +113,10 @@ impl Channel {
 
     fn hold_one(&mut self, pending: PendingMessage, lease: &JobLease, now: Now) {
         // A last attempt counts only once it has failed, as for a message in flight.
-        let attempts = lease.attempts().min(self.rules.max_attempts.map_or(u16::MAX, |it| it - 1));
+        let attempts = match self.rules.max_attempts {
+            Some(max) => attempts_without_failure(lease.attempts(), max),
+            None => lease.attempts(),
+        };
         let held = PendingMessage { attempts, is_held: true, turn: Turn::Has, ..pending };
         self.defer(held, now.after(lease.held_until().since(now.mono)));
         self.is_dirty = true;
@@ -157,11 +160,7 @@ impl Channel {
         let ids = self.pending.held_too_long(now.mono);
         for &id in &ids {
             // Its answer may have been lost with a node, so this does not end its last attempt.
-            let Some(mut pending) = self.pending.take_held(id) else { continue };
-            if self.rules.message_ttl.is_some() {
-                // Without any attempt it would pass for undelivered after a move, and expire.
-                pending.attempts = pending.attempts.max(1);
-            }
+            let Some(pending) = self.pending.take_held(id) else { continue };
             let backoff = self.rules.backoff_after(id, pending.attempts);
             self.defer(pending, now.after(backoff));
         }

@@ -49,18 +49,30 @@ fn a_last_attempt_comes_again_if_its_lease_times_out_because_the_answer_may_be_l
 }
 
 #[test]
-fn an_only_attempt_that_times_out_makes_a_dead_letter_if_the_job_could_expire() {
-    let (mut bench, _) = leased(Rules { message_ttl: Some(10 * MINUTE), ..attempts(1) });
-    bench.set_ready(1, 0);
-    bench.pass(MINUTE + 2 * SECOND);
-    assert_eq!(bench.dead_letters().len(), 1);
-}
-
-#[test]
 fn a_requeue_of_the_last_attempt_makes_a_dead_letter() {
     let (mut bench, job) = leased(attempts(1));
     bench.requeue(&job, SECOND);
     apply_reports(&mut bench);
     bench.pass(SECOND);
     assert_eq!(bench.dead_letters().len(), 1);
+}
+
+#[test]
+fn a_limit_that_is_lowered_to_one_does_not_take_back_a_failed_attempt() {
+    let interruptions: [fn(&mut Bench); 2] = [Bench::restart, |bench| {
+        bench.with(|topic, now, wakes| topic.lease_in_flight(Moving::All, now, wakes));
+        bench.set_ready(1, 0);
+    }];
+    for interrupt in interruptions {
+        let mut bench = working(attempts(5), 1, 1);
+        let job = bench.job();
+        bench.requeue(&job, SECOND);
+        bench.pass(2 * SECOND);
+        assert_eq!(bench.job().id, job.id);
+
+        bench.set_rules(attempts(1));
+        interrupt(&mut bench);
+        bench.pass(MINUTE + 2 * SECOND);
+        assert_eq!(bench.dead_letters().len(), 1);
+    }
 }
