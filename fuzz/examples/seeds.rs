@@ -19,6 +19,7 @@ use grapevine_gossip::producer::{KeyIds, ProducerRecord};
 use grapevine_gossip::{NodeId, Producer, ProducerId};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::{Input, ReplicaTarget};
+use grapevine_storage::Reader;
 
 fn main() -> io::Result<()> {
     let nothing = Datagram { swim: &[], message: None };
@@ -47,9 +48,9 @@ fn write_replication() -> io::Result<()> {
         sender.handle(now, Input::Frame { from: RECEIVER, bytes: &frame });
     }
     let topic = TopicName::new("t").expect("a name");
-    let channels = [ChannelName::new("c").expect("a name")].into();
+    let readers = Reader::all_of([&ChannelName::new("c").expect("a name")]);
     let target = ReplicaTarget { factor: 2, min: 1 };
-    let chapter = sender.begin(now, &topic, &channels, false, target).expect("one node is enough");
+    let chapter = sender.begin(now, &topic, readers, false, target).expect("one node is enough");
 
     let file = sender.state(&chapter).expect("it has begun").0.encode();
     // The target adds the checksum.

@@ -124,13 +124,8 @@ impl ChapterInfo {
         }
     }
 
-    /// Tells the replicas that this new chapter is for compaction.
-    pub(crate) fn mark_compacted(&mut self) {
+    pub(crate) const fn mark_compacted(&mut self) {
         self.is_compacted = true;
-        // A state without readers keeps all records, so a finished mark must not be its first one.
-        if self.has_listed() {
-            self.newly_listed.push((Reader::Compacted, Ranges::all()));
-        }
     }
 
     pub(crate) const fn is_compacted(&self) -> bool {

@@ -97,7 +97,7 @@ impl<H: Host> ReplicationHandle<DiskOf<H>> for TopicReplication<'_, H> {
         let begun = {
             let mut replicator = host.replicator();
             let begun =
-                replicator.begin(self.now.mono, name, &new.listed, new.began_as_backlog, target);
+                replicator.begin(self.now.mono, name, new.readers(), new.began_as_backlog, target);
             // The driver may be asked to end the chapter as soon as the replicator is unlocked.
             // Without its place, it would report that end although the topic goes on writing.
             begun.inspect(|chapter| places.begin(chapter, self.topic))

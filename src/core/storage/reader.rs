@@ -58,6 +58,11 @@ impl Reader {
         Self::Channel(channel.clone())
     }
 
+    /// The entries for durable channels that have finished nothing.
+    pub fn all_of<'a>(channels: impl IntoIterator<Item = &'a ChannelName>) -> Finished {
+        channels.into_iter().map(|channel| (Self::of(channel), Ranges::new())).collect()
+    }
+
     /// The name of the channel, if this reader is one.
     pub const fn channel(&self) -> Option<&ChannelName> {
         match self {

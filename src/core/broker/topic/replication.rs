@@ -56,6 +56,18 @@ pub struct NewChapter {
     pub is_compacted: bool,
 }
 
+impl NewChapter {
+    /// The readers in its first state. One that is added later costs each replica a sync.
+    pub fn readers(&self) -> Finished {
+        let mut readers = Reader::all_of(&self.listed);
+        // A state without readers keeps all records, so a finished mark must not be its only one.
+        if self.is_compacted && !readers.is_empty() {
+            readers.insert(Reader::Compacted, Ranges::all());
+        }
+        readers
+    }
+}
+
 /// The topic's interface to replication. Its methods are called under the topic's lock.
 pub trait ReplicationHandle<D: Disk> {
     /// Begins a chapter. Returns its name and its empty log.

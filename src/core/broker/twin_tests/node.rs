@@ -50,7 +50,7 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
 
     fn begin(&mut self, new: &NewChapter) -> Result<(ChapterName, Log<MemoryDisk>), PublishError> {
         self.last.number += 1;
-        let channels = new.listed.iter().map(|name| (Reader::of(name), Ranges::new())).collect();
+        let channels = new.readers();
         let known = KnownChapter {
             leases: Vec::new(),
             channels,

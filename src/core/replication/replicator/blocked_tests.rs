@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::message::FRAME_BYTES_MAX;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Position, Span};
+use grapevine_storage::{Position, Reader, Span};
 
 use crate::frame::Frame;
 use crate::{
@@ -68,7 +68,9 @@ impl Nodes {
         let topic = TopicName::new(topic).unwrap();
         let channels = BTreeSet::from([ChannelName::new("c").unwrap()]);
         let target = ReplicaTarget { factor: 2, min: 1 };
-        let chapter = self.cores[WRITER].begin(self.now, &topic, &channels, false, target).unwrap();
+        let chapter = self.cores[WRITER]
+            .begin(self.now, &topic, Reader::all_of(&channels), false, target)
+            .unwrap();
         self.work();
         chapter
     }

@@ -1,7 +1,6 @@
 //! Scripted cases with two nodes, such as a disk that refuses writes and what the other node learns
 //! of it. Some are for planted bugs that the random runs of `model_tests` seldom find.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -56,7 +55,7 @@ impl Pair {
         let topic = TopicName::new("t").unwrap();
         let channel = ChannelName::new("c").unwrap();
         let target = ReplicaTarget { factor: 2, min: 1 };
-        let chapter = writer.begin(NOW, &topic, &BTreeSet::from([channel]), false, target).unwrap();
+        let chapter = writer.begin(NOW, &topic, Reader::all_of([&channel]), false, target).unwrap();
         Self { writer, replica, chapter }
     }
 
@@ -559,7 +558,7 @@ fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
     let first = pair.chapter.clone();
     let topic = TopicName::new("other").unwrap();
     let target = ReplicaTarget { factor: 2, min: 1 };
-    let second = writer.begin(NOW, &topic, &Default::default(), true, target).unwrap();
+    let second = writer.begin(NOW, &topic, Default::default(), true, target).unwrap();
     let members = |is_suspect| {
         Input::Members(
             [REPLICA, NodeId(3)].map(|node| Member { is_suspect, ..member(node) }).to_vec(),
@@ -604,7 +603,7 @@ fn a_late_replica_that_publishers_need_is_replaced_only_by_a_node_that_has_been_
         let writer = &mut pair.writer;
         let topic = TopicName::new("needs_two").unwrap();
         let target = ReplicaTarget { factor: 2, min: 2 };
-        let chapter = writer.begin(NOW, &topic, &Default::default(), true, target).unwrap();
+        let chapter = writer.begin(NOW, &topic, Default::default(), true, target).unwrap();
         writer.handle(NOW, Input::Members([REPLICA, SPARE].map(member).to_vec()));
         writer.handle(NOW, Input::StreamOpened { node: SPARE, epoch: 1 });
         writer.streams.get_mut(&SPARE).unwrap().late_at = was_spare_late.then_some(NOW);

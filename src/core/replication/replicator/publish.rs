@@ -7,14 +7,13 @@
 //! A new channel joins the open chapter at the next publish, and each replica syncs it before any
 //! later record.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Position, Ranges, Reader};
+use grapevine_storage::{Finished, Position, Ranges, Reader};
 
 use super::Replicator;
 use super::ending::Occasion;
@@ -61,8 +60,8 @@ pub(super) struct InSync {
 }
 
 impl Replicator {
-    /// Begins a chapter of `topic`, to which this node writes from now on. `channels` get it,
-    /// without ephemeral ones. `began_as_backlog`: see [`ChapterState::began_as_backlog`].
+    /// Begins a chapter of `topic`, to which this node writes from now on. `readers` go into its
+    /// first state. `began_as_backlog`: see [`ChapterState::began_as_backlog`].
     ///
     /// # Errors
     ///
@@ -71,7 +70,7 @@ impl Replicator {
         &mut self,
         now: Moment,
         topic: &TopicName,
-        channels: &BTreeSet<ChannelName>,
+        readers: Finished,
         began_as_backlog: bool,
         target: ReplicaTarget,
     ) -> Result<Chapter, TooFew> {
@@ -86,7 +85,7 @@ impl Replicator {
         let mut in_sync = self.by_placement(topic, available, &followed);
         in_sync.truncate(others);
         let state = ChapterState {
-            channels: channels.iter().map(|channel| (Reader::of(channel), Ranges::new())).collect(),
+            channels: readers,
             began_as_backlog,
             replica_nodes: in_sync.iter().copied().chain([self.me]).collect(),
             term: Term { number: 0, primary: self.me, epoch },

@@ -291,7 +291,8 @@ impl Nodes {
         let target = ReplicaTarget { factor, min: factor };
         let core = self.nodes[0].core.as_mut().unwrap();
         let channels = BTreeSet::from([channel()]);
-        let chapter = core.begin(self.now, &topic, &channels, false, target).unwrap();
+        let chapter =
+            core.begin(self.now, &topic, Reader::all_of(&channels), false, target).unwrap();
         let log = self.nodes[0].files.log(&chapter);
         for &count in counts {
             let mut batch = Batch::new();
@@ -313,7 +314,14 @@ impl Nodes {
         let topic = TopicName::new(topic).unwrap();
         let channels = BTreeSet::from([channel()]);
         let core = self.nodes[0].core.as_mut().unwrap();
-        core.begin(self.now, &topic, &channels, false, ReplicaTarget { factor: 2, min: 1 }).unwrap()
+        core.begin(
+            self.now,
+            &topic,
+            Reader::all_of(&channels),
+            false,
+            ReplicaTarget { factor: 2, min: 1 },
+        )
+        .unwrap()
     }
 
     /// Node 0 adds a message to an open chapter, and all nodes do what follows from it.
@@ -332,7 +340,14 @@ impl Nodes {
         let topic = TopicName::new("t").unwrap();
         let channels = BTreeSet::from([channel()]);
         let core = self.nodes[0].core.as_mut().unwrap();
-        core.begin(self.now, &topic, &channels, false, ReplicaTarget { factor: 2, min: 2 }).ok()
+        core.begin(
+            self.now,
+            &topic,
+            Reader::all_of(&channels),
+            false,
+            ReplicaTarget { factor: 2, min: 2 },
+        )
+        .ok()
     }
 
     /// Tells a node that gossip has found its cluster.

@@ -303,9 +303,13 @@ impl World {
                 let channels = self.channels.clone();
                 let target = ReplicaTarget { factor: self.factor, min: self.factor_min };
                 let Some(core) = &mut self.machines[x].core else { return Ok(()) };
-                let Ok(chapter) =
-                    core.begin(self.now, &topic, &channels, channels.is_empty(), target)
-                else {
+                let Ok(chapter) = core.begin(
+                    self.now,
+                    &topic,
+                    Reader::all_of(&channels),
+                    channels.is_empty(),
+                    target,
+                ) else {
                     self.count("refused");
                     return Ok(());
                 };
