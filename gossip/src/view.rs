@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use dashmap::DashMap;
 use grapevine_protocol::documents::{DebugProducer, NEVER_TOMBSTONED};
-use grapevine_protocol::is_ephemeral;
+use grapevine_protocol::{is_ephemeral, is_grapevine_version};
 
 use crate::node_state::Name;
 use crate::producer::{Producer, ProducerRecord};
@@ -100,12 +100,12 @@ impl LookupView {
         self.row(topic).map(|row| row.channels_for_new_topic()).unwrap_or_default()
     }
 
-    /// Whether producers have a channel, and the versions of all of them are among these.
-    pub fn is_only_at_versions(&self, topic: &str, channel: &str, versions: &[&str]) -> bool {
+    /// Whether producers have a channel, and none of them is a stock nsqd.
+    pub fn is_only_at_grapevine_nodes(&self, topic: &str, channel: &str) -> bool {
         let Some(row) = self.row(topic) else { return false };
         row.channels.get(channel).is_some_and(|ChannelProducers { records, .. }| {
             !records.is_empty()
-                && records.iter().all(|it| versions.contains(&it.producer.version.as_str()))
+                && records.iter().all(|it| is_grapevine_version(&it.producer.version))
         })
     }
 

@@ -49,3 +49,8 @@ pub use text_file::{NotUtf8, text_of_file};
 /// Clients compare it as a semantic version. So it starts with the NSQ release whose behaviour
 /// Grapevine has.
 pub const VERSION: &str = concat!("1.3.0+grapevine.", env!("CARGO_PKG_VERSION"));
+
+/// Whether `version` is that of any release of Grapevine. Those of stock NSQ never are.
+pub fn is_grapevine_version(version: &str) -> bool {
+    version.contains("+grapevine")
+}

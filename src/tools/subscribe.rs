@@ -132,7 +132,7 @@ async fn sources(
     let nodes = if members.is_empty() { &others } else { &members };
     find_tls(nodes.iter(), options).await?;
     // A stock nsqd answers no lookups.
-    for other in members.iter().filter(|it| it.version.contains("+grapevine")) {
+    for other in members.iter().filter(|it| grapevine_protocol::is_grapevine_version(&it.version)) {
         let address = other.http_address();
         if lookups.len() < LOOKUPS && !lookups.contains(&address) {
             lookups.push(address);

@@ -117,7 +117,8 @@ impl View {
     async fn members_behind_lookup(&self) -> Vec<Member> {
         let listed = self.servers.get::<NodesDocument>(&self.asked, "/nodes").await;
         let producers = listed.unwrap_or_default().producers.into_iter().map(|it| it.producer);
-        let own = producers.filter(|producer| producer.version.contains("+grapevine"));
+        let own = producers
+            .filter(|producer| grapevine_protocol::is_grapevine_version(&producer.version));
         let nodes = Vec::from_iter(own.take(ASKED_MAX).map(|producer| producer.http_address()));
         let views = self.servers.get_all::<MembersDocument>(&nodes, "/members", Timeout::Page);
         split(views.await).0.into_iter().flat_map(|(_, view)| view.members).collect()

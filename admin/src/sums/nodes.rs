@@ -46,7 +46,7 @@ impl NodeRow {
 
     /// Whether the node runs Grapevine, which has more routes than NSQ's nsqd.
     pub fn is_grapevine(&self) -> bool {
-        self.producer.version.contains("+grapevine")
+        grapevine_protocol::is_grapevine_version(&self.producer.version)
     }
 
     /// Whether the node has `topic`, but lookups hide it.

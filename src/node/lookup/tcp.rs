@@ -14,7 +14,8 @@ use bytes::{Buf as _, BytesMut};
 use grapevine_gossip::{Handle, Producer, ProducerId};
 use grapevine_protocol::{
     ClientError, Code, LOOKUP_BODY_BYTES_MAX, LOOKUP_LINE_BYTES_MAX, LookupCommand, LookupDecoded,
-    LookupIdentity, MAGIC_V1, PeerInfo, VERSION, decode_lookup, go_json, lookup_response,
+    LookupIdentity, MAGIC_V1, PeerInfo, VERSION, decode_lookup, go_json, is_grapevine_version,
+    lookup_response,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
@@ -37,9 +38,6 @@ const READ_BYTES: usize = 4 << 10;
 
 /// Answers are sent when they have this many bytes, even if more commands have arrived.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
-
-/// Part of the version of every node that gossips. Versions of stock nsqds never have it.
-const GRAPEVINE: &str = "+grapevine.";
 
 /// Serves producers until `stop`.
 pub(crate) async fn serve(listener: Listener, server: LookupServer, stop: watch::Receiver<bool>) {
@@ -196,7 +194,7 @@ impl Peer {
     fn identified(&mut self, producer: Producer) {
         let remote = &self.remote;
         let address = &producer.broadcast_address;
-        let maybe_member = producer.version.contains(GRAPEVINE);
+        let maybe_member = is_grapevine_version(&producer.version);
         if maybe_member && self.handle.is_member(&producer) {
             info!(
                 producer = %remote,

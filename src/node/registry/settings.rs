@@ -11,7 +11,7 @@ use grapevine_config::{ReplicasRule, parse_policies};
 use grapevine_executor::{Executor, Host as _};
 use grapevine_net::task;
 use grapevine_protocol::documents::MemberState;
-use grapevine_protocol::{ChannelName, TopicName, VERSION};
+use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{ClusterSettings, Entry, PolicyText, Queue, Subject};
 use grapevine_storage::SmallFile;
 use parking_lot::Mutex;
@@ -67,9 +67,6 @@ impl FactorSource {
     }
 }
 
-/// The versions that record in the cluster's settings when they create a deleted channel again.
-const RECORDING_VERSIONS: [&str; 3] = ["1.3.0+grapevine.0.3.0", "1.3.0+grapevine.0.4.0", VERSION];
-
 /// Ends the cluster's creations with their names, or new topics would still get these channels.
 pub(super) fn end_creations(registry: Weak<Registry>) -> impl Fn(&Queue) + Send + Sync {
     move |queue| {
@@ -105,9 +102,9 @@ impl Registry {
         let known = self.cluster.channels_for_new_topic(topic);
         let known = known.iter().flat_map(ChannelName::new).collect();
         let view = self.cluster.view();
-        self.executor().channels_of_cluster(topic, known, |it| {
-            view.is_only_at_versions(topic, it, &RECORDING_VERSIONS)
-        })
+        // Unlike a stock nsqd, a node records it when it creates a deleted channel again.
+        let is_recorded = |channel: &ChannelName| view.is_only_at_grapevine_nodes(topic, channel);
+        self.executor().channels_of_cluster(topic, known, is_recorded)
     }
 
     /// Returns when the settings have changed since the last call.

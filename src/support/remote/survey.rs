@@ -164,7 +164,7 @@ async fn report(
         // A stock nsqd, or a gateway.
         Err(error) if error.status == Some(404) => {
             let stats: StatsDocument = servers.get(address, stats).await?;
-            if stats.version.contains("+grapevine") {
+            if grapevine_protocol::is_grapevine_version(&stats.version) {
                 refuse_gateway(servers, address).await?;
             }
             let mut report = Report::of_stats(stats);
