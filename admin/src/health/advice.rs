@@ -118,7 +118,8 @@ impl Kind {
                  afterwards."
             }
             Self::OlderBuild => {
-                "Upgrade all nodes to 0.3.0 first, or stop all nodes before you upgrade them."
+                "Bring all nodes to 0.5.0 first, one release at a time, or stop all nodes before \
+                 you upgrade them."
             }
             Self::OlderPolicies => "Upgrade those nodes, or remove the new settings.",
             Self::Draining => {

@@ -66,7 +66,7 @@ struct Answer {
 /// What an address knows about another process with this node's id.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Finding {
-    /// No node of this cluster is there, or one of 0.3.0, which cannot tell.
+    /// No node of this cluster is there.
     Nothing,
     NoOriginal,
     /// The address does not answer.

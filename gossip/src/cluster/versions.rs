@@ -1,17 +1,17 @@
-//! Refuses nodes that are older than release 0.3.0.
+//! Refuses nodes that are older than release 0.5.0.
 //!
-//! Such a node takes part in a join, which has a [lower version](crate::envelope::JOIN_VERSION),
-//! and so this node gets its record. From then on all that it sends is dropped, and it is soon down
-//! like any silent member.
+//! Such a node takes part in a join, even if it has an older wire version, because a join has a
+//! [lower version](crate::envelope::JOIN_VERSION). So this node gets its record. From then on all
+//! that it sends is dropped, and it is soon down like any silent member.
 
 use super::Cluster;
 use crate::NodeId;
 use crate::envelope::WIRE_VERSION;
 use crate::node_state::{NodeState, ProducerId};
 
-/// The one release that has this wire version, and is too old all the same. Its peer streams and
-/// its frames of replication differ.
-const REFUSED_RELEASE: &str = "1.3.0+grapevine.0.2.0";
+/// The major and minor number of the oldest release that may be a member. The wire version does not
+/// tell, because 0.2.0 to 0.4.0 have the present one.
+const OLDEST_RELEASE: (u64, u64) = (0, 5);
 
 impl Cluster {
     /// Acts as a node of an earlier release, for tests. It announces and opens versions up to
@@ -38,7 +38,7 @@ impl Cluster {
     fn is_too_old(&self, node_state: &NodeState) -> bool {
         let written = self.envelopes.codec().format().version;
         node_state.record(ProducerId::NSQD).is_some_and(|record| {
-            record.wire < written || record.producer.version == REFUSED_RELEASE
+            record.wire < written || is_refused_release(&record.producer.version)
         })
     }
 
@@ -51,8 +51,8 @@ impl Cluster {
             {
                 tracing::warn!(
                     %node, name = %record.producer.node(), version = %record.producer.version,
-                    "a node is too old for this one, and is refused; upgrade all nodes to release \
-                     0.3.0 first, or stop all nodes before you upgrade them"
+                    "a node is too old for this one, and is refused; bring all nodes to 0.5.0 \
+                     first, one release at a time, or stop all nodes before you upgrade them"
                 );
             }
         }
@@ -70,5 +70,37 @@ impl Cluster {
                  time, or stop all nodes before you upgrade them"
             );
         }
+    }
+}
+
+/// Whether `version`, such as `1.3.0+grapevine.0.4.0`, names a release that is too old. A version
+/// in another form passes, since only a later release can have one.
+fn is_refused_release(version: &str) -> bool {
+    release_of(version).is_some_and(|release| release < OLDEST_RELEASE)
+}
+
+/// The major and minor number of Grapevine's release in `version`.
+fn release_of(version: &str) -> Option<(u64, u64)> {
+    let (_, release) = version.split_once("+grapevine.")?;
+    let mut numbers = release.split('.');
+    let major = numbers.next()?.parse().ok()?;
+    let minor = numbers.next()?.parse().ok()?;
+    Some((major, minor))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn releases_are_compared_by_their_numbers() {
+        let is_refused = |release| is_refused_release(&format!("1.3.0+grapevine.{release}"));
+        for release in ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.4.17"] {
+            assert!(is_refused(release), "{release}");
+        }
+        for release in ["0.5.0", "0.5.1", "0.7.0-rc.1", "0.10.0", "1.0.0", "1.4.0", "next"] {
+            assert!(!is_refused(release), "{release}");
+        }
+        assert!(!is_refused_release(grapevine_protocol::VERSION));
     }
 }

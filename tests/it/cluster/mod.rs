@@ -7,6 +7,7 @@ mod late_channels;
 mod lookupd;
 mod missed_requests;
 mod names;
+mod older_members;
 pub(crate) mod partition;
 mod pauses;
 mod stock;
