@@ -69,7 +69,7 @@ async fn open_streams_for_leases(registry: &Registry) {
     }
     registry.activate_replication();
     let opened = async {
-        while !registry.replicator().knows_all_revisions() {
+        while !registry.replicator().is_connected_to_all() {
             tokio::time::sleep(POLL_PERIOD).await;
         }
     };

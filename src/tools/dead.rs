@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use clap::Parser;
 use grapevine_admin::words::{counted, listed, plain};
 use grapevine_broker::{DETAIL_BYTES_MAX, DeadReason};
-use grapevine_protocol::documents::{DetailedLetter, LettersPage, SearchDocument, SeekDocument};
+use grapevine_protocol::documents::{DetailedLetter, LettersPage, SeekDocument};
 use grapevine_remote::down::nodes_up;
 use grapevine_remote::fan_out::{Replies, Timeout};
-use grapevine_remote::search::partial_searches;
-use grapevine_remote::servers::{Unanswered, escaped, joined, query_of};
+use grapevine_remote::servers::{Unanswered, escaped, query_of};
 use grapevine_remote::step::Step;
 
 use super::command_line::Started;
@@ -185,28 +184,13 @@ async fn make(
         ["TOPIC_NOT_FOUND", "CHANNEL_NOT_FOUND", "NOT_FOUND"].contains(&&*it.reason)
     };
     found.retain(|(_, answer)| !answer.as_ref().is_err_and(lacks_it));
-    let partial = partial_searches(&found);
-    let is_old = |it: &SearchDocument| has_messages(it) && !it.complete;
-    let old_node = found.iter().find(|(_, answer)| answer.as_ref().is_ok_and(is_old));
-    let too_old = old_node.map(|(node, _)| {
-        format!("{node} runs release 0.3.0, where make needs in_order and takes no -reason")
-    });
-    if let Some(too_old) = too_old.as_ref().filter(|_| !detail.is_empty()) {
-        return Err(too_old.clone());
-    }
     let path =
         format!("/dead/make?{}&{}", queue.query(), query_of(&[("id", id), ("reason", detail)]));
     let steps = Step::at_each(found, &path, |it| has_messages(&it).then(SeekDocument::default));
-    if steps.is_empty() && partial.is_empty() {
+    if steps.is_empty() {
         return Err(format!("no node has message {id} in this channel"));
-    } else if steps.is_empty() {
-        return Err(format!("the search for message {id} is incomplete: {}", joined(&partial)));
     }
-    let made = change_flags.make(&servers, &steps, Wording::Plain("made a dead letter")).await;
-    made.map_err(|error| match too_old {
-        Some(too_old) => format!("{error}; {too_old}"),
-        None => error,
-    })
+    change_flags.make(&servers, &steps, Wording::Plain("made a dead letter")).await
 }
 
 fn row(node: &str, letter: &DetailedLetter) -> Vec<String> {

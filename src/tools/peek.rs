@@ -11,7 +11,7 @@ use grapevine_format::{counted, grouped};
 use grapevine_process::terminal;
 use grapevine_protocol::documents::SearchDocument;
 use grapevine_remote::fan_out::{Replies, Timeout, split};
-use grapevine_remote::search::{Progress, partial_searches, search_all};
+use grapevine_remote::search::{Progress, search_all};
 use grapevine_remote::servers::{Servers, query_of};
 use jiff::Timestamp;
 use serde::Serialize;
@@ -77,14 +77,8 @@ pub fn main(flags: PeekFlags, words: &[String]) -> Started {
     let path = format!("/{}/peek?{}&{}", queue.kind(), queue.query(), query_of(&filter));
     Ok(queue.run("peek", &node, async {
         let (servers, nodes) = node.nodes_of(&queue.topic).await?;
-        let mut replies = search(&servers, &nodes, &path).await;
+        let replies = search(&servers, &nodes, &path).await;
         let has_any = replies.iter().any(|(_, it)| it.as_ref().is_ok_and(has_messages));
-        // An id names one message, so it does not matter what other nodes have left out.
-        let wants_more = if id.is_empty() { !contains.is_empty() } else { !has_any };
-        if wants_more {
-            let partial = partial_searches(&replies);
-            replies.extend(partial.into_iter().map(|error| (error.address.clone(), Err(error))));
-        }
         if has_any || replies.iter().all(|(_, reply)| reply.is_ok()) {
             show(replies, node.json, text)
         } else {

@@ -29,8 +29,6 @@ const NAMES_MAX: usize = 5;
 #[derive(Debug, Default, Eq, PartialEq)]
 struct Shortfall {
     messages: u64,
-    /// Whether a node of an older build, which reports no number, lacks replicas.
-    has_more: bool,
     lacks_nodes: bool,
     /// Whether a node has not found its cluster, so that it knows nothing of the others.
     is_cut_off: bool,
@@ -52,7 +50,6 @@ impl Shortfall {
             match &node.answer {
                 Some(Ok(report)) if !has(report, Kind::Starting) => {
                     all.messages += report.under_replicated;
-                    all.has_more |= has(report, Kind::Replicas);
                     all.lacks_nodes |= report.lacks_nodes || has(report, Kind::TooFewNodes);
                     all.holds_back |= has(report, Kind::HeldBack);
                     all.is_cut_off |=
@@ -74,16 +71,13 @@ impl Shortfall {
     }
 
     const fn lacks_replicas(&self) -> bool {
-        self.messages > 0 || self.has_more
+        self.messages > 0
     }
 
     fn sentence(&self) -> String {
         let mut parts = Vec::new();
         if self.lacks_replicas() {
-            let messages = match self.messages {
-                0 => "Some messages have".to_owned(),
-                count => counted_have(count, "message"),
-            };
+            let messages = counted_have(self.messages, "message");
             parts.push(format!("{messages} fewer replicas than configured."));
         }
         if self.lacks_nodes {

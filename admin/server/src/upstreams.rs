@@ -14,7 +14,7 @@ use grapevine_protocol::documents::{
 };
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_remote::fan_out::{Replies, Timeout, side_by_side, split};
-use grapevine_remote::search::{partial_searches, search_all};
+use grapevine_remote::search::search_all;
 use grapevine_remote::servers::{Servers, Unanswered, escaped};
 use grapevine_remote::survey;
 use parking_lot::RwLock;
@@ -313,12 +313,11 @@ impl Upstreams {
     ) -> Result<Answers<Vec<(String, SearchDocument)>>, Failure> {
         let timeout = if is_search { Timeout::Full } else { Timeout::Page };
         let mut answers = search_all(&self.servers, nodes, path, timeout, &Arc::default()).await;
-        let partial = if is_search { partial_searches(&answers) } else { Vec::new() };
         // A node may have the topic without this channel.
         if answers.iter().any(|(_, answer)| answer.is_ok()) {
             answers.retain(|(_, answer)| !is_said(answer, "CHANNEL_NOT_FOUND"));
         }
-        Ok(heard("nsqd", answers)?.after(partial))
+        heard("nsqd", answers)
     }
 
     /// The queues that `nodes` report. Stock nsqds have no reports.

@@ -94,7 +94,7 @@ pub fn letters(
         @for (node, of) in nodes.iter().filter(|(_, of)| lacks_newest(of)) {
             p class="notice bad" {
                 "Only the oldest " (count(of.letters.len())) " letters of " (node) " are listed. \
-                It runs release 0.3.0, or has not read all of them in time."
+                It has not read all of them in time."
             }
         }
         @if let Some((_, of)) = nodes.iter().find(|(_, of)| !of.channels.is_empty()) {

@@ -203,7 +203,7 @@ impl<H: Host> Executor<'_, H> {
         comparison.message(self.host().replicator().settings())
     }
 
-    /// All sections of the table, for a node of version 0.3.0. This waits in the same way.
+    /// All sections of the table, for a node that fetches its policies. This waits in the same way.
     pub fn encode_settings(self) -> [Vec<u8>; Section::ALL.len()] {
         let _changing = self.state().settings().changing.lock();
         let replicator = self.host().replicator();

@@ -5,8 +5,8 @@
 //! node, as happens with stock nsqds.
 //!
 //! A waiting message soon goes back to its node, because other consumers may be idle. That costs no
-//! attempt. Stock nsqds and release 0.3.0 would count one, so their messages wait for a quarter of
-//! their timeout first.
+//! attempt. Stock nsqds would count one, so their messages wait for a quarter of their timeout
+//! first.
 //!
 //! The leg to a home at a node's own port is the exception: it acts as a direct connection, on
 //! which a message may cross a lower RDY. Waiting here would block the message's key.

@@ -121,9 +121,9 @@ pub(crate) enum Payload<'a> {
     Capacity(Capacity),
     /// Whether the sender has retained messages of the topic that the receiver has yet to get.
     HasRetained(bool),
-    /// For how long nodes have been away. Only for nodes that have announced [`ABSENCES_REVISION`].
+    /// For how long nodes have been away.
     Absences(Vec<(NodeId, TimeAway)>),
-    /// States of leases in a channel. Only for nodes that have announced [`LEASES_REVISION`].
+    /// States of leases in a channel.
     Leases { channel: &'a str, leases: Vec<WireLease> },
 }
 
@@ -195,16 +195,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = LEASES_REVISION;
+pub(crate) const REVISION: u32 = 10;
 
-/// The first revision in which running jobs move with their messages.
-pub(crate) const LEASES_REVISION: u32 = 10;
-
-/// The first revision in which nodes tell each other for how long others have been away.
-pub(crate) const ABSENCES_REVISION: u32 = 9;
-
-/// The revision of release 0.3.0. A node with a lower one is refused.
-pub(crate) const REVISION_MIN: u32 = 8;
+/// The revision of release 0.5.0. A node with a lower one is refused.
+pub(crate) const REVISION_MIN: u32 = 10;
 
 /// Most entries of the table of known nodes, or of absences, in one frame.
 pub(crate) const NODES_PER_FRAME_MAX: usize = 32;
@@ -352,8 +346,8 @@ pub enum FrameError {
     /// The frame is not valid after the previous one.
     #[error("out of sequence")]
     OutOfSequence,
-    /// The sender is older than release 0.3.0.
-    #[error("the node is older than release 0.3.0")]
+    /// The sender is older than release 0.5.0.
+    #[error("the node is older than release 0.5.0")]
     OldRevision,
 }
 

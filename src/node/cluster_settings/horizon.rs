@@ -8,7 +8,7 @@ use grapevine_protocol::documents::MemberState;
 use grapevine_replication::RemoteSettings;
 use tokio::time::sleep;
 
-use super::share::{Exchanged, exchange_with};
+use super::share::call;
 use crate::registry::Registry;
 
 /// Time from the start to the first review, and the least age of an entry that is dropped. The
@@ -43,8 +43,7 @@ pub(crate) async fn run(registry: Arc<Registry>, has_messages_away: impl Fn() ->
     }
 }
 
-/// Returns whether every expected node has exchanged its settings with this one. A node of version
-/// 0.3.0 does not count, because it would go on offering the dropped entries.
+/// Returns whether every expected node has exchanged its settings with this one.
 async fn exchange_with_all(registry: &Arc<Registry>) -> bool {
     let gossip = registry.cluster().handle();
     let me = gossip.identity().0;
@@ -54,8 +53,7 @@ async fn exchange_with_all(registry: &Arc<Registry>) -> bool {
     }
     for member in gossip.members().iter().filter(|it| it.node != me) {
         if member.state == MemberState::Down
-            || member.stores_messages()
-                && exchange_with(registry, member.address).await != Exchanged::Completely
+            || member.stores_messages() && !call(Arc::clone(registry), member.address).await
         {
             return false;
         }

@@ -1,5 +1,5 @@
-//! The exchange of whole sections, for a node that has sent an empty first frame: one of version
-//! 0.3.0, or one that only fetches the policies.
+//! The exchange of whole sections, for a node that has sent an empty first frame because it only
+//! fetches the policies.
 //!
 //! ```text
 //! both nodes   a hash of each section | the sections that differ

@@ -7,8 +7,9 @@
 //! ```text
 //! both nodes   revision | the steps of a `Comparison` | done
 //! ```
-//! While two nodes agree, an exchange costs only the hashes of the first step. Version 0.3.0 sends
-//! an empty frame in the place of the revision, and gets [whole sections](super::sections).
+//! While two nodes agree, an exchange costs only the hashes of the first step. A node that only
+//! fetches the policies sends an empty frame in the place of the revision, and gets
+//! [whole sections](super::sections).
 //!
 //! A node waits for its first exchange before it creates a topic, or serves a publish or a
 //! subscription.
@@ -50,18 +51,8 @@ pub(crate) const SHARE_WAIT: Duration = Duration::from_secs(1);
 /// Time between two searches for members that have come back, in a cluster that has settings.
 const ARRIVALS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The first frame of a node that knows comparisons. Earlier versions ignore it.
+/// The first frame of a node that asks for a comparison.
 const REVISION: [u8; 1] = [1];
-
-/// How an exchange has ended.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Exchanged {
-    Failed,
-    /// Both nodes have applied the settings of the other, which runs an earlier version.
-    WithOlderNode,
-    /// Both have applied the settings of the other.
-    Completely,
-}
 
 /// Exchanges the settings with the other nodes, and waits up to `wait` for both sides to apply
 /// them. So the next request finds a change at any node. Returns whether all members have it.
@@ -208,26 +199,23 @@ pub(super) fn some_members(registry: &Registry, count: usize) -> Vec<SocketAddr>
 }
 
 /// Returns whether both nodes have applied the settings of the other.
-async fn call(registry: Arc<Registry>, address: SocketAddr) -> bool {
-    exchange_with(&registry, address).await != Exchanged::Failed
-}
-
-pub(super) async fn exchange_with(registry: &Arc<Registry>, address: SocketAddr) -> Exchanged {
-    exchange(registry, Exchange::open(registry.cluster().handle(), POLICIES, address)).await
+pub(super) async fn call(registry: Arc<Registry>, address: SocketAddr) -> bool {
+    exchange(&registry, Exchange::open(registry.cluster().handle(), POLICIES, address)).await
 }
 
 async fn answer(registry: Arc<Registry>, stream: TcpStream) {
     exchange(&registry, Exchange::answer(registry.cluster().handle(), POLICIES, stream)).await;
 }
 
+/// Returns whether both nodes have applied the settings of the other.
 async fn exchange(
     registry: &Arc<Registry>,
     opening: impl Future<Output = io::Result<Exchange>>,
-) -> Exchanged {
+) -> bool {
     let exchanged = timeout(TIME_MAX, async {
         let mut stream = opening.await?;
-        let is_older = stream.swap(&REVISION).await?.is_empty();
-        let theirs = match is_older {
+        let wants_sections = stream.swap(&REVISION).await?.is_empty();
+        let theirs = match wants_sections {
             true => swap_whole_sections(registry, &mut stream).await?,
             false => compare(registry, &mut stream).await?,
         };
@@ -238,12 +226,10 @@ async fn exchange(
             // The other node may be waiting for this one to apply a request.
             stream.swap(&[]).await?;
         }
-        Ok(if is_older { Exchanged::WithOlderNode } else { Exchanged::Completely })
+        Ok(())
     });
     let exchanged: io::Result<_> = exchanged.await.unwrap_or_else(|late| Err(late.into()));
-    exchanged
-        .inspect_err(|error| debug!(%error, "cannot exchange the settings"))
-        .unwrap_or(Exchanged::Failed)
+    exchanged.inspect_err(|error| debug!(%error, "cannot exchange the settings")).is_ok()
 }
 
 /// Returns the other node's entries where the two tables differ; `None` if they are equal.
@@ -268,7 +254,7 @@ async fn compare(
     }
 }
 
-/// The same with a node of an earlier version.
+/// The same for a node that has asked for whole sections.
 async fn swap_whole_sections(
     registry: &Arc<Registry>,
     stream: &mut Exchange,

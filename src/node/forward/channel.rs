@@ -35,8 +35,6 @@ const EPHEMERAL: u8 = 1;
 const NO_MESSAGE: u8 = 2;
 const FUTURE: u8 = 3;
 const FAILED: u8 = 4;
-/// Only a home of version 0.3.0 sends this.
-const MOVING: u8 = 5;
 
 /// The place at which a new channel begins, as the parameters `from` and `drop` give it.
 #[derive(Clone, Copy, Debug)]
@@ -115,7 +113,6 @@ async fn ask(
             [EPHEMERAL] => SeekError::Ephemeral,
             [NO_MESSAGE] => SeekError::NoMessage,
             [FUTURE] => SeekError::Future,
-            [MOVING] => SeekError::Moving,
             _ => SeekError::Disk(io::Error::other("the topic's home cannot create the channel")),
         }));
     }

@@ -82,7 +82,7 @@ fn close_legs_from(registry: &Registry, processes: &Processes, machines: &BTreeS
         let is_leg = !client.settings().origin.is_empty() && client.subscription().is_some();
         let is_lost = match client.gateway_process() {
             Some(process) => processes.contains(&process),
-            // A standalone gateway is no member, and a node of 0.3.0 does not name itself.
+            // A standalone gateway is no member.
             None => machines.contains(&remote.ip()),
         };
         if is_leg && is_lost {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_config::{POLICY_BYTES_MAX, check_new_policies, parse_policies};
+use grapevine_config::{POLICY_BYTES_MAX, check_new_policies};
 use grapevine_http::{ApiError, BodyError, Outcome, Query, Remote, discard, json, read_body, text};
 use grapevine_protocol::documents::{ErrorDocument, PolicyDocument};
 use grapevine_protocol::text_of_file;
@@ -13,7 +13,6 @@ use grapevine_replication::PolicyText;
 use http::StatusCode;
 
 use crate::Node;
-use crate::troubles::older_policies::why_unreadable;
 
 /// `GET`: the text of the policies. `?format=json` adds their version and origin.
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {
@@ -50,14 +49,10 @@ pub(super) async fn change(
     }
 }
 
-/// Checks that a text is valid, and that all nodes can follow it.
+/// Checks that a text is valid, and that it keeps the node's `safety`.
 fn check(node: &Node, text: &str) -> Result<(), String> {
     check_new_policies(text)?;
-    node.options.safety.check_policies(text)?;
-    match why_unreadable(node, &parse_policies(text)?) {
-        Some(why) => Err(format!("{why}; upgrade all nodes first, or forget those that are gone")),
-        None => Ok(()),
-    }
+    node.options.safety.check_policies(text)
 }
 
 /// `DELETE`: removes the policies of all nodes. The answer is their text, so that they can be

@@ -89,7 +89,6 @@ pub(super) fn refusal(error: &SeekError) -> ApiError {
         SeekError::NoChannel => CHANNEL_NOT_FOUND,
         SeekError::NoMessage => ApiError::not_found("MESSAGE_NOT_FOUND"),
         SeekError::Future => ApiError::bad_request("TIME_IS_IN_THE_FUTURE"),
-        SeekError::Moving => ApiError::unavailable("RETAINED_MESSAGES_ARE_MOVING"),
         SeekError::DiskHangs => ApiError::unavailable("DISK_HANGS"),
         SeekError::NotRecorded(refusal) => cluster::error_of(*refusal, "TOO_MANY_SETTINGS"),
         SeekError::Disk(error) => {

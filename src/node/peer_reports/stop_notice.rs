@@ -37,7 +37,7 @@ const UNHEARD_WAIT_MAX: Duration = Duration::from_secs(3);
 pub(super) struct StopNotice {
     /// The HTTP address of the node.
     pub(super) name: String,
-    /// Its version, as in `/info`. Release 0.3.0 sends none.
+    /// Its version, as in `/info`. Release 0.5.0 takes a node without one for 0.3.0.
     #[serde(default)]
     pub(super) version: String,
     pub(super) epoch: u64,

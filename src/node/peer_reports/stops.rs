@@ -250,13 +250,6 @@ impl Stops {
         all
     }
 
-    /// The name and the version of a node that has not run since its last stop.
-    pub(crate) fn name_and_version(&self, node: NodeId) -> Option<(String, String)> {
-        let table = self.table.lock();
-        let notice = &table.get(&node.0)?.notice;
-        (notice.stage != StopStage::Settled).then(|| (notice.name.clone(), notice.version.clone()))
-    }
-
     pub(crate) fn reports(&self, now: u64) -> Vec<Stop> {
         let report = |(&node, entry): (&u64, &Entry)| Stop {
             node: NodeId(node).to_string(),

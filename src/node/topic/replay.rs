@@ -30,9 +30,6 @@ pub(crate) enum SeekError {
     /// No message was published at this time yet.
     #[error("the time is in the future")]
     Future,
-    /// A home of version 0.3.0 refuses, because retained messages are on their way to it.
-    #[error("retained messages are moving")]
-    Moving,
     /// The node has stepped down.
     #[error("the disk hangs")]
     DiskHangs,

@@ -1,7 +1,6 @@
 //! What an operator should know about this node, for `/health/report` and `grapevine status`.
 
 pub(crate) mod alone;
-pub(crate) mod older_policies;
 
 use grapevine_admin::health::{Kind, OwnTrouble};
 use grapevine_admin::words::{counted, counted_are, counted_have, lasted};
@@ -12,7 +11,6 @@ use grapevine_protocol::documents::MemberState;
 use grapevine_replication::Shortage;
 
 use self::alone::why_alone;
-use self::older_policies::why_unreadable;
 use crate::node::Node;
 use crate::peer_reports::stops::JOIN_SECONDS_MAX;
 use crate::registry::Registry;
@@ -200,7 +198,6 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
         (!is_ok).then(|| (Kind::Storage, storage())),
         node.crashes.trouble(now).map(|text| (Kind::Crashes, text)),
         why_alone(registry).map(|text| (kind_of_solitude(node, now), text)),
-        why_unreadable(node, &registry.policies()).map(|text| (Kind::OlderPolicies, text)),
         damage_trouble(registry).map(|text| (Kind::Damaged, text)),
         withheld_trouble(registry).map(|text| (Kind::HeldBack, text)),
         old_replicas_trouble(registry).map(|text| (Kind::HeldBack, text)),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use grapevine_protocol::documents::SearchDocument;
 
 use crate::fan_out::{Replies, Timeout, side_by_side};
-use crate::servers::{Servers, Unanswered, escaped};
+use crate::servers::{Servers, escaped};
 
 /// How far all nodes together have got, in messages.
 #[derive(Debug, Default)]
@@ -57,16 +57,4 @@ pub async fn search_all(
         }
     })
     .await
-}
-
-/// An error for each node that has found nothing, but may not have looked at all its messages.
-pub fn partial_searches(replies: &Replies<SearchDocument>) -> Vec<Unanswered> {
-    let is_partial = |found: &SearchDocument| !found.complete && found.messages.is_empty();
-    let partial = replies.iter().filter(|(_, reply)| reply.as_ref().is_ok_and(is_partial));
-    let error = |(node, _): &(String, _)| Unanswered {
-        address: node.clone(),
-        reason: "it runs release 0.3.0, which searches only the first 16 MiB".to_owned(),
-        status: Some(200),
-    };
-    partial.map(error).collect()
 }

@@ -7,7 +7,7 @@ use grapevine_protocol::Moment;
 
 use super::Replicator;
 use crate::absences::{Absences, TimeAway};
-use crate::frame::{ABSENCES_REVISION, FrameError, NODES_PER_FRAME_MAX, Payload};
+use crate::frame::{FrameError, NODES_PER_FRAME_MAX, Payload};
 use crate::known_nodes::NodeStatus;
 
 impl Replicator {
@@ -54,9 +54,6 @@ impl Replicator {
 
     /// Sends all absences. The receiver must have got the table of known nodes before.
     pub(super) fn send_absences(&mut self, to: NodeId) {
-        if self.streams[&to].revision < ABSENCES_REVISION {
-            return;
-        }
         for some in Vec::from_iter(self.absences.iter()).chunks(NODES_PER_FRAME_MAX) {
             self.send_about_node(to, Payload::Absences(some.to_vec()));
         }

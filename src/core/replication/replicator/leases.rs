@@ -13,23 +13,21 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use super::Replicator;
 use super::home::about;
 use crate::events::Output;
-use crate::frame::{FrameError, LEASES_REVISION, Payload};
+use crate::frame::{FrameError, Payload};
 
 /// Most leases in one frame. A longer one ends its stream.
 const FRAME_LEASES_MAX: usize = 500;
 
 impl Replicator {
-    /// Whether other nodes are within reach, and all of them know leases. Release 0.4.0 does not.
+    /// Whether another node is within reach, which can keep the leases.
     pub fn can_lease(&self) -> bool {
         mutant!(MovesWaitForJobs, return false);
-        let revisions = self.streams.values().map(|stream| stream.revision);
-        revisions.filter(|revision| *revision > 0).min() >= Some(LEASES_REVISION)
+        self.streams.keys().any(|node| self.is_connected(*node))
     }
 
-    /// Whether each member has greeted this node, so that [`can_lease`](Self::can_lease) is sure.
-    pub fn knows_all_revisions(&self) -> bool {
-        let has_greeted = |node| self.streams.get(&node).is_some_and(|it| it.revision > 0);
-        self.liveness.has_list() && self.liveness.members().all(|member| has_greeted(member.node))
+    /// Whether each member has greeted this node, so that leases reach all of them.
+    pub fn is_connected_to_all(&self) -> bool {
+        self.liveness.has_list() && self.liveness.members().all(|it| self.is_connected(it.node))
     }
 
     /// The leases that this node knows.
@@ -94,7 +92,8 @@ impl Replicator {
         channel: &str,
         leases: &[JobLease],
     ) {
-        if self.streams.get(&to).is_none_or(|stream| stream.revision < LEASES_REVISION) {
+        // The node gets all leases when its greeting arrives.
+        if !self.is_connected(to) {
             return;
         }
         for some in leases.chunks(FRAME_LEASES_MAX) {

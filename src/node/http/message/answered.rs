@@ -71,8 +71,8 @@ impl Failure {
     /// The node at `address` does not have the route for rejections.
     pub(in crate::http) fn too_old(address: &str) -> Self {
         let reason = format!(
-            "node {address} cannot reject messages, because it runs release 0.3.0 or is a stock \
-             nsqd; requeue the message instead"
+            "node {address} cannot reject messages, because it is a stock nsqd; requeue the \
+             message instead"
         );
         Self { error: NODE_TOO_OLD, reason }
     }

@@ -2,11 +2,8 @@
 
 use grapevine_protocol::documents::{Member, MembersDocument};
 
-use super::{Operation, QueueRequest};
+use super::QueueRequest;
 use crate::servers::{Servers, Unanswered, query_of};
-
-/// The release whose nodes do not follow a recorded replay.
-const VERSION_WITHOUT_REPLAYS: &str = "1.3.0+grapevine.0.3.0";
 
 /// A change that the cluster has recorded.
 pub(super) struct Record {
@@ -38,11 +35,6 @@ impl Record {
             // This comes first, so that no request waits at a node that hangs. It would be
             // recorded at some later time, and drop the messages of that time.
             let Ok(view) = servers.get::<MembersDocument>(node, "/members").await else { continue };
-            // Such a node needs a seek of its own, and would apply the record again once upgraded.
-            let is_older = |member: &Member| member.producer.version == VERSION_WITHOUT_REPLAYS;
-            if request.operation == Operation::Seek && view.members.iter().any(is_older) {
-                return Ok(None);
-            }
             match servers.post(node, &path).await {
                 Ok(_) => return Ok(Some(Self::new(node, view))),
                 // It has not heard of the queue yet.
