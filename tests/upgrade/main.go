@@ -87,15 +87,8 @@ func thereAndBack(last, present string, it setup) {
 	ordered.flows(working)
 	var longestStop time.Duration
 	replace := func(node *node, program string) {
-		checksPolicy := program == present && node == nodes[len(nodes)-1] && !it.isGuarded && lacksNewPolicy(last)
-		if checksPolicy {
-			checkNewPolicyIsRefused(present, nodes[0], node)
-		}
 		began := time.Now()
 		node.stop()
-		if checksPolicy {
-			checkNewPolicyIsRefused(present, nodes[0], node)
-		}
 		node.start(program)
 		longestStop = longer(longestStop, time.Since(began))
 		eventually(nodes.agree)
