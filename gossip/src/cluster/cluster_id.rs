@@ -1,8 +1,12 @@
 //! The id of the cluster. Clusters with different ids never merge.
 //!
 //! A new cluster has no id, so parts that started separately can still join through their seeds. A
-//! node draws the id when all its seeds are members. Digests carry the id to the other members. A
-//! node that was always alone has no id, so it can join a cluster later with its topics.
+//! node draws the id a minute after its start. Digests carry the id to the other members. A node
+//! that was always alone has no id, so it can join a cluster later with its topics.
+//!
+//! A missing seed does not delay the draw, because another cluster may get its address. So a new
+//! cluster that starts in a network partition gets two ids. Its sides still merge, because each has
+//! missed a seed in the other since the draw. If one side restarts before that, they stay apart.
 //!
 //! An id must never divide a cluster. So members accept each other's gossip even if their ids
 //! differ, and for a node without an id only its known members decide (see `streams::admission`). A
@@ -12,7 +16,7 @@
 //!
 //! ```text
 //! start         Cluster::restore          takes the id from cluster.id, if there is one
-//! a minute on   Cluster::draw_id_if_due   draws it, if there is none and all seeds are members
+//! a minute on   Cluster::draw_id_if_due   draws it, if there is none and this node has members
 //! each digest   Cluster::share_id         brings it to the members without one
 //! each stream   Cluster::stays_apart      ends it if both ends have an id, and these differ
 //! ```
@@ -36,11 +40,14 @@ impl Cluster {
         self.id_state.id()
     }
 
-    /// Draws an id if this node has none, other members exist, and no seed is missing.
+    /// Draws an id if this node has none, and other members exist.
     pub(super) fn draw_id_if_due(&mut self, now: Moment) {
+        if self.id_state.lacks_seed() && self.has_all_seeds() {
+            self.id_state.set_lacks_seed(false);
+        }
         let is_due = self.id_state.is_draw_due(now);
         let is_alone = self.membership.active().is_empty();
-        if is_due && !is_alone && self.join.is_synced() && self.has_all_seeds() {
+        if is_due && !is_alone && self.join.is_synced() {
             let id = ClusterId(self.rng.random::<u64>().max(1));
             self.take_id(id);
         }
@@ -59,6 +66,10 @@ impl Cluster {
 
     fn take_id(&mut self, id: ClusterId) {
         tracing::info!(cluster = %id, before = %self.id(), "this node belongs to a cluster");
+        // A node that is still joining has taken no part in the draw.
+        if !self.id().is_drawn() && self.join.is_synced() {
+            self.id_state.set_lacks_seed(!self.has_all_seeds());
+        }
         let members = self.membership.active().values().copied().chain(self.membership.down());
         self.id_state.adopt(id, members);
         self.outputs.push_back(Output::PersistCluster(id));
@@ -93,6 +104,10 @@ impl Cluster {
             false => self.id_state.unconfirmed_epoch(other.node).is_some(),
         };
         if is_by_seed && is_back {
+            return false;
+        }
+        let is_missed_seed = self.id_state.lacks_seed() && self.join.is_seed(other.addr);
+        if is_by_seed && !is_caller && is_missed_seed {
             return false;
         }
         if is_by_seed && self.has_nothing() {

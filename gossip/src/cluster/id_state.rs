@@ -22,6 +22,8 @@ pub(super) struct IdState {
     /// Whether there are topics on disk. The node state lists them only after they are loaded.
     has_topics: bool,
     draw_at: Moment,
+    /// Whether the id was drawn during this process, and a seed has been missing ever since.
+    lacks_seed: bool,
     /// The members, with their epochs, that have not shown the id since this node took it. A
     /// partition may have kept it from them, so that they have drawn another.
     unconfirmed: BTreeMap<NodeId, u64>,
@@ -30,7 +32,13 @@ pub(super) struct IdState {
 impl IdState {
     pub(super) fn new(node: NodeId, now: Moment) -> Self {
         let draw_at = now + DRAW_AFTER + Duration::from_millis(node.0 % DRAW_WITHIN_MS);
-        Self { id: ClusterId::NONE, has_topics: false, draw_at, unconfirmed: BTreeMap::new() }
+        Self {
+            id: ClusterId::NONE,
+            has_topics: false,
+            draw_at,
+            lacks_seed: false,
+            unconfirmed: BTreeMap::new(),
+        }
     }
 
     pub(super) fn id(&self) -> ClusterId {
@@ -56,6 +64,15 @@ impl IdState {
     pub(super) fn adopt(&mut self, id: ClusterId, members: impl Iterator<Item = Identity>) {
         self.id = id;
         self.unconfirmed = members.map(|member| (member.node, member.epoch)).collect();
+    }
+
+    /// Whether the id was drawn while a seed was missing, and one still is.
+    pub(super) fn lacks_seed(&self) -> bool {
+        self.lacks_seed
+    }
+
+    pub(super) fn set_lacks_seed(&mut self, lacks_seed: bool) {
+        self.lacks_seed = lacks_seed;
     }
 
     /// Notes that `member` has shown the id.

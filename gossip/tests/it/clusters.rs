@@ -92,16 +92,50 @@ fn a_member_that_has_drawn_an_id_and_crashed_at_once_comes_back() {
 }
 
 #[test]
-fn no_id_is_drawn_while_a_seed_is_missing() {
+fn a_cluster_with_a_missing_seed_stays_apart_from_one_that_gets_the_seeds_address() {
     let mut net = Net::default();
-    let node = start(&mut net, 1, &[1, 9], ClusterId::NONE, false);
-    start(&mut net, 2, &[1], ClusterId::NONE, false);
-    net.kill(1);
+    for (number, seeds) in [(1, [1, 2, 9]), (2, [1, 2, 9]), (3, [3, 4, 8]), (4, [3, 4, 8])] {
+        start(&mut net, number, &seeds, ClusterId::NONE, false);
+    }
     net.run(DRAWN);
-    assert!(!id(&net, node).is_drawn());
-    start(&mut net, 9, &[1, 9], ClusterId::NONE, false);
+    let ids = [id(&net, 0), id(&net, 2)];
+    assert!(ids[0].is_drawn() && ids[1].is_drawn() && ids[0] != ids[1], "{ids:?}");
+    let new = start(&mut net, 9, &[3, 4, 8], ClusterId::NONE, false);
     net.run(DRAWN);
-    assert!(id(&net, node).is_drawn());
+    assert_eq!((net.members(0), id(&net, 0)), (vec![addr(1), addr(2)], ids[0]));
+    assert_eq!((net.members(new), id(&net, new)), (vec![addr(3), addr(4), addr(9)], ids[1]));
+}
+
+#[test]
+fn a_seed_that_comes_late_joins_its_cluster() {
+    let mut net = Net::default();
+    for number in [1, 2] {
+        start(&mut net, number, &[1, 2, 3], ClusterId::NONE, true);
+    }
+    net.run(DRAWN);
+    let drawn = id(&net, 0);
+    let late = start(&mut net, 3, &[1, 2, 3], ClusterId::NONE, true);
+    net.run(DRAWN);
+    assert_eq!((net.members(late).len(), id(&net, late), id(&net, 0)), (3, drawn, drawn));
+}
+
+#[test]
+fn a_cluster_that_starts_in_a_partition_becomes_one_when_that_heals() {
+    let mut net = Net::default();
+    for (one, other) in [(1, 3), (1, 4), (2, 3), (2, 4)] {
+        net.rejected.extend([(addr(one), addr(other)), (addr(other), addr(one))]);
+    }
+    for number in 1..=4 {
+        let node = start(&mut net, number, &[1, 3], ClusterId::NONE, true);
+        make_topic(&mut net, node);
+    }
+    net.run(2 * DRAWN);
+    assert!(id(&net, 0).is_drawn() && id(&net, 2).is_drawn() && id(&net, 0) != id(&net, 2));
+    net.rejected.clear();
+    net.run(DRAWN);
+    for node in 0..4 {
+        assert_eq!((net.members(node).len(), id(&net, node)), (4, id(&net, 0)));
+    }
 }
 
 #[test]
