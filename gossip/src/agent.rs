@@ -156,6 +156,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     };
     tracing::info!(%node, epoch, address = %addr, bound = %bound, "gossip");
     let mut cluster = Cluster::new(boot, now_since(started));
+    cluster.keep_view();
     cluster.restore(state.cluster(), config.has_topics);
     if let Some(keys) = config.keys {
         cluster.set_keys(now_since(started), keys, rand::random());

@@ -8,10 +8,14 @@
 //! out the producers of dead nodes, and `TopicRow::lookup` those that are silent or tombstoned.
 
 mod audit;
+mod name_pool;
 mod names;
 mod owners;
 mod remote_state;
+mod room;
 mod rows;
+mod unlisted;
+mod view_changes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,12 +23,14 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
+use self::name_pool::NamePool;
 use self::names::Names;
 use self::owners::Inactive;
+use self::view_changes::{Affected, ViewChanges};
 use crate::NodeId;
 use crate::change_request::{Audience, ChangeRequest, ChangeRequests};
 use crate::config::Timings;
-use crate::node_state::{Applied, Delta, Key, Name, NodeState, Snapshot, Value};
+use crate::node_state::{Applied, Delta, Key, Name, NodeState, ProducerId, Quota, Snapshot, Value};
 use crate::repair::Digest;
 use owners::Owners;
 
@@ -54,10 +60,13 @@ pub struct Catalogue {
     /// Time, version and key of this node's tombstones, oldest first.
     tombstones: VecDeque<(Moment, u64, Key)>,
     change_requests: ChangeRequests,
-    dirty_topics: BTreeSet<Name>,
-    dirty_producers: bool,
-    /// Whether the last write found this node's state full. The change to true is logged.
-    is_full: bool,
+    /// `None` while no view is kept, as in most simulations.
+    view_changes: Option<ViewChanges>,
+    /// The quotas that have refused a key.
+    exhausted: BTreeSet<Quota>,
+    /// The keys of this node's nsqd that a lookup port has deleted.
+    unlisted: BTreeSet<Key>,
+    name_pool: NamePool,
     names: Names,
     /// Owners whose node states may have changed since the auditor last asked; `None` without an
     /// audit.
@@ -80,9 +89,10 @@ impl Catalogue {
             deletions: VecDeque::new(),
             tombstones: VecDeque::new(),
             change_requests: ChangeRequests::default(),
-            dirty_topics: BTreeSet::new(),
-            dirty_producers: false,
-            is_full: false,
+            view_changes: None,
+            exhausted: BTreeSet::new(),
+            unlisted: BTreeSet::new(),
+            name_pool: NamePool::default(),
             names: Names::default(),
             touched: None,
         }
@@ -156,18 +166,11 @@ impl Catalogue {
         mutant!(Canary, return false);
         let is_deletion = value.is_none();
         let is_tombstone = matches!(value, Some(Value::Registered { tombstoned_at_ns: Some(_) }));
-        let is_new = !is_deletion && self.own.entry(&key).is_none();
-        let is_refused = !self.own.write(key.clone(), value.clone());
-        if is_refused && is_new && self.own.is_full() && self.make_room_for(&key, now) {
-            return self.write(key, value, now);
-        }
-        let was_full = std::mem::replace(&mut self.is_full, is_refused && self.own.is_full());
-        if self.is_full && !was_full {
-            tracing::warn!("too many topics and channels; other nodes do not learn of new ones");
-        }
-        if is_refused {
+        let key = self.name_pool.key(&key);
+        if !self.write_if_room(&key, value) {
             return false;
         }
+        self.unlisted.remove(&key);
         self.touch(self.me);
         if is_deletion {
             self.deletions.push_back((now, self.own.ver));
@@ -175,26 +178,68 @@ impl Catalogue {
         if is_tombstone {
             self.tombstones.push_back((now, self.own.ver, key.clone()));
         }
-        self.changed(self.me, std::slice::from_ref(&key));
+        self.update_owners(self.me, std::slice::from_ref(&key));
         self.note_own_write(&key, now);
         true
     }
 
+    /// Returns false if nothing changed.
+    fn write_if_room(&mut self, key: &Key, value: Option<Value>) -> bool {
+        if !key.is_valid() || self.own.get(key) == value.as_ref() {
+            return false;
+        }
+        let quota = Quota::of(key.producer);
+        let is_new = value.is_some() && self.own.get(key).is_none();
+        let is_refused = is_new && self.must_stay_small(quota);
+        let is_written = !is_refused
+            && self.changing(
+                self.me,
+                |catalogue| Affected::by_writes(&catalogue.own, std::iter::once(key)),
+                |catalogue| catalogue.own.write(key.clone(), value),
+            );
+        if !is_written {
+            self.note_no_room(quota);
+        }
+        is_written
+    }
+
     /// Applies a delta to the remote state of `owner`, which is never this node.
     pub fn apply_delta(&mut self, owner: NodeId, delta: &Delta) -> Applied {
-        debug_assert_ne!(owner, self.me, "only this node writes its own state");
-        let is_first = self.before_apply(owner, delta.epoch);
-        let applied = self.remote_state_mut(owner).node_state.apply_delta(delta);
-        self.after_apply(owner, &applied, is_first);
-        applied
+        let delta = Delta { ops: self.name_pool.ops(&delta.ops), ..*delta };
+        let affected = |node_state: &NodeState| {
+            let new_ops = delta.ops.iter().filter(|op| op.ver > node_state.ver);
+            Affected::by_writes(node_state, new_ops.map(|op| &op.key))
+        };
+        self.apply(owner, delta.epoch, affected, |node_state| node_state.apply_delta(&delta))
     }
 
     /// As [`apply_delta`](Self::apply_delta), for a whole node state.
     pub fn apply_snapshot(&mut self, owner: NodeId, snapshot: &Snapshot) -> Applied {
+        let snapshot = Snapshot { ops: self.name_pool.ops(&snapshot.ops), ..*snapshot };
+        let apply = |node_state: &mut NodeState| node_state.apply_snapshot(&snapshot);
+        self.apply(owner, snapshot.epoch, |_| Affected::All, apply)
+    }
+
+    /// Applies writes of `epoch`. `affected` is asked only if the remote state has that epoch.
+    fn apply(
+        &mut self,
+        owner: NodeId,
+        epoch: u64,
+        affected: impl FnOnce(&NodeState) -> Affected,
+        apply: impl FnOnce(&mut NodeState) -> Applied,
+    ) -> Applied {
         debug_assert_ne!(owner, self.me, "only this node writes its own state");
-        let is_first = self.before_apply(owner, snapshot.epoch);
-        let applied = self.remote_state_mut(owner).node_state.apply_snapshot(snapshot);
-        self.after_apply(owner, &applied, is_first);
+        let before = self.node_state(owner).filter(|it| it.epoch >= epoch).map(|it| it.ver);
+        if before.is_none() {
+            self.orphan_names_of(owner);
+        }
+        let affected = |catalogue: &Self| match catalogue.node_state(owner) {
+            Some(node_state) if before.is_some() => affected(node_state),
+            Some(_) | None => Affected::All,
+        };
+        let applied =
+            self.changing(owner, affected, |it| apply(&mut it.remote_state_mut(owner).node_state));
+        self.after_apply(owner, &applied, before);
         applied
     }
 
@@ -213,24 +258,26 @@ impl Catalogue {
             if remote.detached_at().is_some() && remote.node_state.epoch == epoch {
                 sometimes!("detached_section_kept");
             }
-            remote.activate(epoch);
+            self.changing(
+                owner,
+                |_| Affected::All,
+                |it| it.remote_state_mut(owner).activate(epoch),
+            );
             self.inactive.remove(owner);
             self.note_new_node_state();
             self.touch(owner);
-            self.all_changed(owner);
         }
     }
 
     /// Marks `owner` as down. Its producers are hidden, and its node state is kept for a while.
     pub fn member_down(&mut self, owner: NodeId, now: Moment) {
         self.orphan_names_of(owner);
-        if let Some(remote) = self.remote_states.get_mut(&owner)
+        if let Some(remote) = self.remote_states.get(&owner)
             && remote.active_epoch().is_some()
         {
-            remote.detach(now);
             self.inactive.went_down(owner, remote.node_state.len(), now);
+            self.changing(owner, |_| Affected::All, |it| it.remote_state_mut(owner).detach(now));
             self.touch(owner);
-            self.all_changed(owner);
         }
     }
 
@@ -238,13 +285,13 @@ impl Catalogue {
     pub fn forget(&mut self, owner: NodeId) {
         mutant!(BumpsVersionOnForget, self.own.ver += 1);
         self.orphan_names_of(owner);
-        if let Some(remote) = self.remote_states.remove(&owner) {
+        let removed = self.changing(owner, |_| Affected::All, |it| it.remote_states.remove(&owner));
+        if let Some(remote) = removed {
             let _none = self.digest.replace(owner, remote.counted, None);
             self.inactive.remove(owner);
             self.touch(owner);
             let keys: Vec<Key> = remote.node_state.entries().map(|(key, _)| key.clone()).collect();
-            self.changed(owner, &keys);
-            self.dirty_producers = true;
+            self.update_owners(owner, &keys);
         }
     }
 
@@ -267,9 +314,10 @@ impl Catalogue {
         self.end_tombstones(now);
         self.forget_detached(now, seed);
         self.release_names(now);
+        self.review_room();
         for topic in self.change_requests.expire(now) {
             sometimes!("wish_expired");
-            self.dirty_topics.insert(topic);
+            self.mark_for_rebuild(topic);
         }
     }
 
@@ -339,9 +387,9 @@ impl Catalogue {
         audience: Audience,
         now: Moment,
     ) {
-        self.dirty_topics.insert(Arc::clone(&change_request.topic));
+        self.mark_for_rebuild(Arc::clone(&change_request.topic));
         if let Some(dropped) = self.change_requests.add(change_request, audience, now) {
-            self.dirty_topics.insert(dropped);
+            self.mark_for_rebuild(dropped);
         }
     }
 
@@ -359,7 +407,10 @@ impl Catalogue {
             .collect();
         let mut any = false;
         for (key, value) in keys {
-            any |= self.write(key, change_request.effect(&value), now);
+            any |= self.write(key.clone(), change_request.effect(&value), now);
+            if change_request.is_deletion() && key.producer == ProducerId::NSQD {
+                self.unlisted.insert(key);
+            }
         }
         any
     }
@@ -377,26 +428,19 @@ impl Catalogue {
         })
     }
 
-    /// Keeps the names of a node state that one of `epoch` is about to replace. Returns whether
-    /// this node has nothing of that epoch yet.
-    fn before_apply(&mut self, owner: NodeId, epoch: u64) -> bool {
-        let is_first = self.node_state(owner).is_none_or(|node_state| node_state.epoch < epoch);
-        if is_first {
-            self.orphan_names_of(owner);
-        }
-        is_first
-    }
-
-    fn after_apply(&mut self, owner: NodeId, applied: &Applied, is_first: bool) {
+    /// `before` is the version that the remote state had; `None` if it had nothing of this epoch.
+    fn after_apply(&mut self, owner: NodeId, applied: &Applied, before: Option<u64>) {
         mutant!(OvercountsRemoteVersion, self.remote_state_mut(owner).node_state.ver += 1);
         let Applied::Changed(keys) = applied else { return };
         self.touch(owner);
-        self.changed(owner, keys);
+        self.update_owners(owner, keys);
         // The deletions in a node state that is new here may be older than the names that are kept.
-        if is_first {
-            self.note_new_node_state();
-        } else {
-            self.note_writes(owner, keys);
+        match before {
+            None => self.note_new_node_state(),
+            Some(before) => {
+                self.note_writes(owner, keys);
+                self.note_seen_writes(owner, keys, before);
+            }
         }
         let node_state = self.remote_states.get(&owner).map(|remote| &remote.node_state);
         if let Some(node_state) = node_state {
@@ -404,21 +448,15 @@ impl Catalogue {
         }
     }
 
-    /// Updates `owners_of` and the dirty marks after `keys` of `owner` changed.
-    fn changed(&mut self, owner: NodeId, keys: &[Key]) {
-        let mut records_changed = false;
-        let mut last: Option<&Name> = None;
-        for key in keys {
+    /// Updates `owners_of` after `keys` of `owner` changed.
+    fn update_owners(&mut self, owner: NodeId, keys: &[Key]) {
+        for same_topic in keys.chunk_by(|one, next| one.topic == next.topic) {
+            let key = &same_topic[0];
             if key.topic.is_empty() {
-                records_changed = true;
                 continue;
             }
-            if last == Some(&key.topic) {
-                continue;
-            }
-            last = Some(&key.topic);
-            let has = self.node_state(owner).is_some_and(|s| s.topic(&key.topic).next().is_some());
-            if has {
+            let has_topic = |it: &NodeState| it.get(key).is_some() || it.has_topic(&key.topic);
+            if self.node_state(owner).is_some_and(has_topic) {
                 self.owners_of.entry(Arc::clone(&key.topic)).or_default().insert(owner);
             } else if let Some(owners) = self.owners_of.get_mut(&key.topic) {
                 owners.remove(owner);
@@ -426,38 +464,6 @@ impl Catalogue {
                     self.owners_of.remove(&key.topic);
                 }
             }
-            self.mark_dirty(&key.topic);
-        }
-        if records_changed {
-            self.all_changed(owner);
-        }
-    }
-
-    /// Marks the row of `topic` to be rebuilt, unless there is an audit.
-    fn mark_dirty(&mut self, topic: &Name) {
-        if self.touched.is_none() {
-            self.dirty_topics.insert(Arc::clone(topic));
-        }
-    }
-
-    /// Marks every topic of `owner` as dirty, because the state of its producers changed.
-    fn all_changed(&mut self, owner: NodeId) {
-        self.dirty_producers = true;
-        if self.touched.is_some() {
-            return;
-        }
-        let is_own = owner == self.me;
-        let node_state = if is_own {
-            Some(&self.own)
-        } else {
-            self.remote_states.get(&owner).map(|r| &r.node_state)
-        };
-        let mut last: Option<&Name> = None;
-        for (key, _) in node_state.into_iter().flat_map(NodeState::live) {
-            if !key.topic.is_empty() && last != Some(&key.topic) {
-                self.dirty_topics.insert(Arc::clone(&key.topic));
-            }
-            last = Some(&key.topic);
         }
     }
 }

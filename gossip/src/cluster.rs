@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `join_rounds`, `seeds` | which addresses to call and when, and where they have led |
 //! | `own_identity` | a new epoch or address that waits for the disk, and conflicts |
+//! | `catch_up` | what a starting node has yet to learn |
 //! | `id_state` | the id of the cluster |
 //! | `sync_schedule`, `pulls` | when to compare with a member, and requests without an answer |
 //! | `envelopes` | keys, and the numbers of envelopes |
@@ -22,6 +23,7 @@
 //! `join`, `epochs`, `cluster_id`, `names`, `keys`, `versions`, `periodic` and `troubles`.
 
 mod batch;
+mod catch_up;
 mod cluster_id;
 mod compare;
 mod datagrams;
@@ -63,6 +65,7 @@ use crate::counters::COUNTERS;
 use crate::identity::{ClusterId, Identity};
 use crate::membership::{Change, Membership};
 use crate::registrar::{Producers, Registrar};
+use catch_up::CatchUp;
 use envelopes::Envelopes;
 use id_state::IdState;
 use inheritance::Inheritance;
@@ -235,6 +238,7 @@ pub struct Cluster {
     stalls: Stalls,
     strangers: Strangers,
     join: JoinRounds,
+    catch_up: CatchUp,
     periodic: Periodic,
     seeds: Seeds,
     own_identity: OwnIdentity,
@@ -283,6 +287,7 @@ impl Cluster {
             stalls: Stalls::default(),
             strangers: Strangers::default(),
             join: JoinRounds::new(&boot),
+            catch_up: CatchUp::new(now.at),
             periodic: Periodic::new(now.at, next_tick, next_reconnect),
             seeds: Seeds::default(),
             own_identity: OwnIdentity::default(),
@@ -390,9 +395,24 @@ impl Cluster {
         self.catalogue.take_touched()
     }
 
+    /// See [`Catalogue::keep_view`]. After it, each change must be published.
+    pub fn keep_view(&mut self) {
+        self.catalogue.keep_view();
+    }
+
+    /// Brings the rows of a simulated node up to date.
+    pub fn publish_rows(&mut self, rows: &crate::view::Rows) {
+        self.catalogue.publish(rows, |_| ());
+    }
+
+    /// The number of nsqds that are registered here, and have had a registration refused.
+    pub fn refused_nsqds(&self) -> usize {
+        self.producers.refused_count()
+    }
+
     /// Brings a view up to date.
     pub fn publish(&mut self, view: &crate::view::LookupView) {
-        self.catalogue.publish(view);
+        self.catalogue.publish(view, |topic| view.note_change(topic));
         if let Some(at) = self.exchanged_at.take() {
             view.set_exchanged(at.as_nanos());
         }

@@ -15,8 +15,10 @@
 //! 5. A snapshot of the same epoch is merged: it may come from a copy that is itself behind.
 
 mod entries;
+mod index;
 mod key;
 mod keys;
+mod limits;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,21 +26,14 @@ use std::sync::Arc;
 use crate::audit::{Touch, entry_hash};
 use crate::producer::ProducerRecord;
 
-use entries::{Entries, Totals};
+use entries::Entries;
+use key::Place;
+use limits::Totals;
 
 pub use key::{Applied, Delta, Entry, Key, Name, Op, ProducerId, Snapshot, Value};
-
-/// Most keys one node state may hold: 65,535 topics with seven channels each.
-pub const NODE_STATE_KEYS_MAX: usize = 524_288;
-
-/// Most topics in one node state, counted once for each producer that has them.
-pub const NODE_STATE_TOPICS_MAX: usize = 65_535;
-
-/// Most bytes of one node state as it travels whole: the largest snapshot.
-pub const NODE_STATE_BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// The owner adds keys up to this size. The rest is for changes that need no new key.
-const OWN_BYTES_MAX: usize = NODE_STATE_BYTES_MAX - 512 * 1024;
+pub use limits::{
+    NODE_STATE_BYTES_MAX, NODE_STATE_KEYS_MAX, NODE_STATE_TOPICS_MAX, Quota, REGISTRATIONS_MAX,
+};
 
 /// Initial room for the writes of a delta: a new topic, or a node's record and its topic.
 const OPS_USUAL: usize = 2;
@@ -56,7 +51,6 @@ pub struct NodeState {
     /// Changes that the auditor has not taken yet.
     unreported: Option<Box<Unreported>>,
     is_audited: bool,
-    is_full: bool,
 }
 
 /// Changes of keys, in order.
@@ -92,21 +86,39 @@ impl NodeState {
     }
 
     /// Writes `key` as the owner; `None` deletes it. Returns false if nothing changes, a name is
-    /// not valid in NSQ, or the node state is full.
+    /// not valid in NSQ, or the key's [`Quota`] is used up.
     pub fn write(&mut self, key: Key, value: Option<Value>) -> bool {
-        if !key.is_valid() {
+        if !key.is_valid() || self.get(&key) == value.as_ref() {
             return false;
         }
-        let unchanged = match self.entries.at(&key) {
-            Some(entry) => entry.value == value,
-            None => value.is_none(),
-        };
-        if unchanged || !self.has_room_for(&key, value.as_ref()) {
-            return false;
+        if value.is_some() && self.get(&key).is_none() {
+            let needed = Totals::of(&key, value.as_ref());
+            if !self.is_within_quota(Quota::of(key.producer), needed) {
+                return false;
+            }
+            // The quotas leave out deletions, but the largest snapshot does not.
+            if !(self.entries.totals() + needed).is_within(Totals::STATE) {
+                self.forget_deletions(self.ver);
+            }
         }
         self.ver += 1;
         self.put(key, Entry { ver: self.ver, value });
         true
+    }
+
+    /// Whether `quota` has room for `count` more registrations, however long their names are.
+    pub fn has_room_for(&self, quota: Quota, count: usize) -> bool {
+        self.is_within_quota(quota, Totals::of_registrations(count))
+    }
+
+    /// Whether a member of release 0.5.0 would take this node state, with `count` more
+    /// registrations.
+    pub fn is_small(&self, count: usize) -> bool {
+        (self.entries.totals() + Totals::of_registrations(count)).is_within(Totals::SMALL_STATE)
+    }
+
+    fn is_within_quota(&self, quota: Quota, needed: Totals) -> bool {
+        (self.entries.used(quota) + needed).is_within(quota.limit())
     }
 
     /// The owner forgets every deletion at or below `ver`.
@@ -128,8 +140,11 @@ impl NodeState {
             ops.iter().all(|op| delta.from < op.ver && op.ver <= delta.to && op.is_valid())
                 && ops.is_sorted_by(|a, b| a.ver < b.ver)
         };
+        // Until the delta is applied, this copy has keys that the owner has deleted and forgotten.
         let held = if newer_epoch { Totals::default() } else { self.entries.totals() };
-        if !in_range(&delta.ops) || !is_bounded(held, &delta.ops, 2) {
+        if !in_range(&delta.ops)
+            || !is_bounded(held, &delta.ops, Totals::SNAPSHOT + Totals::SNAPSHOT)
+        {
             return Applied::Invalid;
         }
         let mut changed = Vec::new();
@@ -164,7 +179,7 @@ impl NodeState {
             return Applied::Stale;
         }
         let ops = &snapshot.ops;
-        if !is_bounded(Totals::default(), ops, 1)
+        if !is_bounded(Totals::default(), ops, Totals::SNAPSHOT)
             || !ops.iter().all(|op| op.ver <= snapshot.ver && op.is_valid())
             || !ops.is_sorted_by(|a, b| a.ver < b.ver)
         {
@@ -231,12 +246,12 @@ impl NodeState {
 
     /// The value of a key that is live.
     pub fn get(&self, key: &Key) -> Option<&Value> {
-        self.entries.at(key)?.value.as_ref()
+        self.entry(key)?.value.as_ref()
     }
 
     /// The record of one of the owner's producers.
     pub fn record(&self, producer: ProducerId) -> Option<&Arc<ProducerRecord>> {
-        match self.entries.at(&("", producer, ""))?.value.as_ref()? {
+        match self.entries.at(("", producer, ""))?.value.as_ref()? {
             Value::Producer(record) => Some(record),
             Value::Registered { .. } => None,
         }
@@ -244,7 +259,7 @@ impl NodeState {
 
     /// The last write of `key`, deletions included.
     pub fn entry(&self, key: &Key) -> Option<&Entry> {
-        self.entries.at(key)
+        self.entries.at(key.place())
     }
 
     /// Live keys of `topic` with their entries, in order.
@@ -252,21 +267,74 @@ impl NodeState {
         &'a self,
         topic: &'t str,
     ) -> impl Iterator<Item = (&'a Key, &'a Entry)> + use<'a, 't> {
-        self.entries.topic(topic).filter(|(_, entry)| entry.value.is_some())
+        self.topic_with_deletions(topic).filter(|(_, entry)| entry.value.is_some())
+    }
+
+    fn topic_with_deletions<'a, 't>(
+        &'a self,
+        topic: &'t str,
+    ) -> impl Iterator<Item = (&'a Key, &'a Entry)> + use<'a, 't> {
+        let from_first = self.entries.iter_from((topic, ProducerId::NSQD, ""));
+        from_first.take_while(move |(key, _)| *key.topic == *topic)
+    }
+
+    /// Whether any key of `topic` is live.
+    pub fn has_topic(&self, topic: &str) -> bool {
+        // Nsqds that are gone leave their deletions before the live keys, and the name after them.
+        self.is_live((topic, ProducerId::NAMES, "")) || self.topic(topic).next().is_some()
+    }
+
+    /// The live keys that `producer` has in `topic`, in order.
+    pub fn topic_of(&self, producer: ProducerId, topic: &str) -> impl Iterator<Item = &Key> {
+        let from_first = self.entries.iter_from((topic, producer, ""));
+        from_first
+            .take_while(move |(key, _)| key.producer == producer && *key.topic == *topic)
+            .filter_map(|(key, entry)| entry.value.is_some().then_some(key))
+    }
+
+    /// The live keys of a [registered nsqd](ProducerId::is_registered_nsqd), its record first.
+    pub fn keys_of_registered_nsqd(&self, producer: ProducerId) -> impl Iterator<Item = &Key> {
+        let keys = self.entries.of_registered_nsqd(producer);
+        keys.filter_map(|(key, entry)| entry.value.is_some().then_some(key))
+    }
+
+    /// The live keys with the topic and the channel of `name`, one for each producer that has it.
+    pub fn registrations(&self, name: &Key) -> impl Iterator<Item = (&Key, &Entry)> {
+        let mut next = Some(ProducerId::NSQD);
+        // Goes from one producer of the topic to the next, and skips their other channels.
+        std::iter::from_fn(move || {
+            loop {
+                let producer = next?;
+                let (key, entry) =
+                    self.entries.first_from((&name.topic, producer, &name.channel))?;
+                if key.topic != name.topic {
+                    return None;
+                }
+                if key.producer > producer {
+                    next = Some(key.producer);
+                    continue;
+                }
+                next = producer.0.checked_add(1).map(ProducerId);
+                if key.channel == name.channel && entry.value.is_some() {
+                    return Some((key, entry));
+                }
+            }
+        })
     }
 
     /// Whether one of the owner's nsqds has the topic or channel that `name` names.
     pub fn hosts(&self, name: &Key) -> bool {
-        let has = |producer| {
-            let entry = self.entries.at(&(&*name.topic, producer, &*name.channel));
-            entry.is_some_and(|entry| entry.value.is_some())
-        };
-        has(ProducerId::NSQD) || self.topic("").any(|(record, _)| has(record.producer))
+        let mut producers = self.registrations(name).map(|(key, _)| key.producer);
+        producers.any(|producer| producer == ProducerId::NSQD || self.record(producer).is_some())
     }
 
     /// Whether the node state has the channel of the topic, or still records its deletion.
     pub fn remembers(&self, topic: &str, channel: &str) -> bool {
-        self.entries.topic(topic).any(|(key, _)| &*key.channel == channel)
+        self.topic_with_deletions(topic).any(|(key, _)| &*key.channel == channel)
+    }
+
+    fn is_live(&self, place: Place<'_>) -> bool {
+        self.entries.at(place).is_some_and(|entry| entry.value.is_some())
     }
 
     /// All live keys with their entries, in order.
@@ -315,29 +383,6 @@ impl NodeState {
         self.unreported.get_or_insert_default().touches.push(touch);
     }
 
-    /// Whether the owner may write `key`. With a new key, the node state must still fit the largest
-    /// snapshot. Deletions are forgotten early if that makes room.
-    fn has_room_for(&mut self, key: &Key, value: Option<&Value>) -> bool {
-        if value.is_none() || self.entries.at(key).is_some() {
-            return true;
-        }
-        let fits = |node_state: &Self| {
-            let Totals { topics, bytes, .. } = node_state.entries.totals();
-            bytes + key::size(key, value) <= OWN_BYTES_MAX
-                && topics + usize::from(key.is_topic()) <= NODE_STATE_TOPICS_MAX
-        };
-        if !fits(self) {
-            self.forget_deletions(self.ver);
-        }
-        self.is_full = !fits(self);
-        !self.is_full
-    }
-
-    /// Whether the owner's last attempt to write a new key found no room.
-    pub fn is_full(&self) -> bool {
-        self.is_full
-    }
-
     fn begin_epoch(&mut self, epoch: u64) -> Vec<Key> {
         mutant!(KeepsStateOfOldEpoch, self.epoch = epoch; return Vec::new());
         if self.epoch > 0 {
@@ -369,15 +414,8 @@ fn op(key: &Key, entry: &Entry) -> Op {
     Op { ver: entry.ver, key: key.clone(), value: entry.value.clone() }
 }
 
-/// Whether a node state that holds `held` may take `ops` too.
-///
-/// `margin` is 2 for a delta, 1 for a snapshot. Until a delta is applied, the remote state still
-/// has keys that the owner has deleted and forgotten.
-fn is_bounded(held: Totals, ops: &[Op], margin: usize) -> bool {
-    let Totals { keys, topics, bytes } = held;
-    let new_topics = ops.iter().filter(|op| op.key.is_topic()).count();
-    let new_bytes: usize = ops.iter().map(Op::size).sum();
-    keys + ops.len() <= margin * NODE_STATE_KEYS_MAX
-        && topics + new_topics <= margin * NODE_STATE_TOPICS_MAX
-        && bytes + new_bytes <= margin * NODE_STATE_BYTES_MAX
+/// Whether a node state that holds `held` stays within `limit` if it takes `ops` too.
+fn is_bounded(held: Totals, ops: &[Op], limit: Totals) -> bool {
+    let amounts = ops.iter().map(|op| Totals::of(&op.key, op.value.as_ref()));
+    amounts.fold(held, |sum, amount| sum + amount).is_within(limit)
 }

@@ -66,6 +66,20 @@ impl Producer {
         format!("{}:{}", self.broadcast_address, self.http_port)
     }
 
+    /// The same as a document of the HTTP API.
+    pub fn document(&self) -> grapevine_protocol::documents::Producer {
+        grapevine_protocol::documents::Producer {
+            remote_address: self.remote_address.clone(),
+            hostname: self.hostname.clone(),
+            broadcast_address: self.broadcast_address.clone(),
+            tcp_port: i32::from(self.tcp_port),
+            http_port: i32::from(self.http_port),
+            version: self.version.clone(),
+            topology_zone: self.topology_zone.clone(),
+            topology_region: self.topology_region.clone(),
+        }
+    }
+
     /// The text fields.
     pub(crate) const fn texts(&self) -> [&String; 6] {
         [

@@ -24,8 +24,12 @@ use crate::catalogue::Catalogue;
 use crate::change_request::{Audience, ChangeKind, ChangeRequest};
 use crate::cluster::ClusterTime;
 use crate::envelope::WIRE_VERSION;
-use crate::node_state::{Key, ProducerId, Value};
+use crate::node_state::{Key, ProducerId, Quota, Value};
 use crate::producer::{KeyIds, Producer, ProducerRecord};
+
+/// An nsqd whose registrations were refused registers anew when there is room for as many as it
+/// lacks, but for at most this many. Its count also has those that it no longer needs.
+const ROOM_TO_RETRY_MAX: usize = 1_000;
 
 /// Nsqds that registered at this node by nsqlookupd's TCP protocol.
 #[derive(Debug)]
@@ -33,6 +37,8 @@ pub(crate) struct Producers {
     next: u32,
     /// When each was last heard of, and whether it is listed as active.
     seen: BTreeMap<ProducerId, (Moment, bool)>,
+    /// The number of refused registrations, for each nsqd that has any.
+    refused: BTreeMap<ProducerId, usize>,
     /// Silence after which one is hidden (`--inactive-producer-timeout`).
     inactive_after: Duration,
     /// The keys of this node.
@@ -45,7 +51,12 @@ impl Producers {
     pub(crate) fn new(inactive_after: Duration) -> Self {
         let seen = BTreeMap::new();
         let keys = KeyIds::default();
-        Self { next: 1, seen, inactive_after, keys, wire: WIRE_VERSION }
+        Self { next: 1, seen, refused: BTreeMap::new(), inactive_after, keys, wire: WIRE_VERSION }
+    }
+
+    /// The number of nsqds that are connected, and have had a registration refused.
+    pub(crate) fn refused_count(&self) -> usize {
+        self.refused.len()
     }
 }
 
@@ -83,7 +94,7 @@ impl Registrar<'_> {
         self.change_record(ProducerId::NSQD, |record| record.keys = keys);
     }
 
-    /// Registers a topic of `producer`, or a channel and its topic.
+    /// Registers a topic of `producer`, or a channel and its topic, if there is room.
     pub fn register(&mut self, producer: ProducerId, topic: &str, channel: Option<&str>) {
         let is_known = [ProducerId::NSQD, ProducerId::NAMES].contains(&producer)
             || self.producers.seen.contains_key(&producer);
@@ -95,8 +106,38 @@ impl Registrar<'_> {
         }
     }
 
+    /// As [`register`](Self::register). Returns false if there was no room.
+    pub fn try_register(
+        &mut self,
+        producer: ProducerId,
+        topic: &str,
+        channel: Option<&str>,
+    ) -> bool {
+        self.register(producer, topic, channel);
+        let key = Key::new(producer, topic, channel.unwrap_or_default());
+        let is_registered = self.catalogue.own().get(&key).is_some();
+        if !is_registered && self.producers.seen.contains_key(&producer) {
+            *self.producers.refused.entry(producer).or_default() += 1;
+        }
+        is_registered
+    }
+
+    /// Whether registrations of `producer` were refused, and there is room for them now.
+    pub fn should_register_again(&self, producer: ProducerId) -> bool {
+        self.producers.refused.get(&producer).is_some_and(|&refused| {
+            self.catalogue.has_room_for(Quota::Registered, refused.min(ROOM_TO_RETRY_MAX))
+        })
+    }
+
+    /// Registers again what a lookup port has deleted of `topic`, as far as this node's nsqd still
+    /// has it. Call this when the nsqd gets messages of the topic.
+    pub fn announce_again(&mut self, topic: &str) {
+        self.catalogue.relist(topic, self.now.at);
+    }
+
     /// Removes a channel of this node's nsqd. With `None`, removes the topic and all its channels.
     pub fn delete(&mut self, topic: &str, channel: Option<&str>) {
+        self.catalogue.take_unlisted(topic, channel);
         for key in self.keys_of(ProducerId::NSQD, topic, channel) {
             self.write(key, None);
         }
@@ -109,6 +150,16 @@ impl Registrar<'_> {
         self.producers.seen.insert(id, (clock(self.now), true));
         self.write_record(id, producer);
         id
+    }
+
+    /// As [`producer_connected`](Self::producer_connected). `None` if there is no room.
+    pub fn try_connect(&mut self, producer: Producer) -> Option<ProducerId> {
+        let id = self.producer_connected(producer);
+        if self.catalogue.own().record(id).is_none() {
+            self.producers.seen.remove(&id);
+            return None;
+        }
+        Some(id)
     }
 
     /// `UNREGISTER`: names stay, except ephemeral ones.
@@ -138,9 +189,9 @@ impl Registrar<'_> {
         if self.producers.seen.remove(&producer).is_none() {
             return;
         }
-        let live = self.catalogue.own().live().map(|(key, _)| key);
-        let is_registered = |key: &&Key| key.producer == producer && !key.topic.is_empty();
-        for key in live.filter(is_registered).cloned().collect::<Vec<_>>() {
+        self.producers.refused.remove(&producer);
+        let keys = self.catalogue.own().keys_of_registered_nsqd(producer);
+        for key in Vec::from_iter(keys.filter(|key| !key.topic.is_empty()).cloned()) {
             self.unregister_keeping_name(key);
         }
         self.write(Key::record(producer), None);
@@ -287,11 +338,12 @@ impl Registrar<'_> {
 
     /// The keys that `producer` registered for `topic`: all of them, or those of one channel.
     fn keys_of(&self, producer: ProducerId, topic: &str, channel: Option<&str>) -> Vec<Key> {
-        let is_meant = |key: &&Key| {
-            key.producer == producer && channel.is_none_or(|channel| &*key.channel == channel)
+        let own = self.catalogue.own();
+        let Some(channel) = channel else {
+            return own.topic_of(producer, topic).cloned().collect();
         };
-        let keys = self.catalogue.own().topic(topic).map(|(key, _)| key);
-        keys.filter(is_meant).cloned().collect()
+        let key = Key::new(producer, topic, channel);
+        Vec::from_iter(own.get(&key).is_some().then_some(key))
     }
 }
 

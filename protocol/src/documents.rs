@@ -12,7 +12,7 @@ mod stats;
 mod stats_text;
 
 pub use lookup::{
-    ChannelsDocument, DebugProducer, LookupDocument, Member, MemberMove, MemberState,
+    ChannelsDocument, DebugProducer, LookupAnswer, LookupDocument, Member, MemberMove, MemberState,
     MembersDocument, NEVER_TOMBSTONED, NodeProducer, NodesDocument, Producer, TopicsDocument,
     TroublesDocument, VersionDocument,
 };

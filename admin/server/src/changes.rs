@@ -376,23 +376,30 @@ impl<'a> Change<'a> {
             path += &format!("&node={}", escaped(node));
         }
         match upstreams.gossip.as_deref() {
-            Some(gossip) => {
-                self.say(gossip);
+            Some(gossip) if self.say(gossip) => {
                 vec![(GOSSIP.to_owned(), Ok(SeekDocument::default()))]
+            }
+            Some(_) => {
+                let reason = "TOO_MANY_NAMES".to_owned();
+                let refusal = Unanswered { address: GOSSIP.to_owned(), reason, status: Some(503) };
+                vec![(GOSSIP.to_owned(), Err(refusal))]
             }
             None => upstreams.servers.post_all(&upstreams.lookups(), &path).await,
         }
     }
 
-    /// Makes the change in gossip. Names were checked.
-    fn say(&self, gossip: &dyn LookupSource) {
-        let Ok(topic) = TopicName::new(self.topic) else { return };
+    /// Makes the change in gossip. Names were checked. Returns false if a name finds no room.
+    fn say(&self, gossip: &dyn LookupSource) -> bool {
+        let Ok(topic) = TopicName::new(self.topic) else { return true };
         let channel = self.channel.and_then(|channel| ChannelName::new(channel).ok());
         match (self.action, channel) {
             (Action::Create, None) => gossip.create_topic(&topic),
             (Action::Create, Some(channel)) => gossip.create_channel(&topic, &channel),
-            (Action::Tombstone, _) => gossip.tombstone(&topic, self.node.unwrap_or_default()),
-            _ => {}
+            (Action::Tombstone, _) => {
+                gossip.tombstone(&topic, self.node.unwrap_or_default());
+                true
+            }
+            _ => true,
         }
     }
 

@@ -1,10 +1,11 @@
 //! The handle through which the rest of the node uses gossip.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_protocol::documents::MemberState;
+use grapevine_protocol::documents::{DebugProducer, MemberState};
 
 use super::watches::Watch;
 use super::{Shared, now_since};
@@ -17,7 +18,7 @@ use crate::message::Liveness;
 use crate::node_state::ProducerId;
 use crate::producer::{Producer, ProducerRecord};
 use crate::registrar::Registrar;
-use crate::view::LookupView;
+use crate::view::{LookupView, debug_producer};
 
 /// How long [`Handle::leave`] waits at most.
 const LEAVE_MAX: Duration = Duration::from_millis(1500);
@@ -44,6 +45,14 @@ impl Handle {
     /// This nsqd no longer has a topic, nor any channel of it.
     pub fn topic_deleted(&self, topic: &str) {
         self.write(|own| own.delete(topic, None));
+    }
+
+    /// This nsqd has got messages of a topic. That undoes a deletion at a lookup port, and takes
+    /// the lock only after one.
+    pub fn topic_got_messages(&self, topic: &str) {
+        if self.shared.view.is_unlisted(topic) {
+            self.write(|own| own.announce_again(topic));
+        }
     }
 
     /// This nsqd has a channel (and its topic).
@@ -96,6 +105,26 @@ impl Handle {
         Arc::clone(&self.shared.view)
     }
 
+    /// The registration table as `/debug` shows it: keys are `client::`, `topic:<topic>:` and
+    /// `channel:<topic>:<channel>`; keys without producers are left out.
+    pub fn debug_table(&self) -> BTreeMap<String, Vec<DebugProducer>> {
+        let records = self.shared.view.records();
+        let clients = records.iter().map(|record| debug_producer(record, None));
+        let mut table = BTreeMap::from([("client::".to_owned(), clients.collect::<Vec<_>>())]);
+        for topic in self.shared.view.topics() {
+            // Gossip goes on between two topics.
+            let row = self.shared.cluster.lock().catalogue().row(&topic);
+            row.unwrap_or_default().add_to_debug(&topic, &mut table);
+        }
+        table.retain(|_, registrations| !registrations.is_empty());
+        table
+    }
+
+    /// See [`Cluster::is_catching_up`].
+    pub fn is_catching_up(&self, grace: Duration) -> bool {
+        self.shared.cluster.lock().is_catching_up(now_since(self.shared.started).at, grace)
+    }
+
     /// A waiter for changes of the view's answer for `topic`. `None` if there are
     /// [`WATCHES_MAX`](super::WATCHES_MAX) waiters already.
     pub fn watch(&self, topic: &str) -> Option<Watch> {
@@ -143,8 +172,7 @@ impl Handle {
     /// true once if another node has just deleted it.
     pub fn delete_channel_registrations(&self, topic: &str, channel: &str) -> bool {
         let (is_known, was_known) = self.write(|own| {
-            let row = own.catalogue().row(topic);
-            let is_known = row.is_some_and(|row| row.channels().any(|name| name == channel));
+            let is_known = self.shared.view.has_channel(topic, channel);
             if is_known {
                 own.delete_registrations(topic, Some(channel));
             }
@@ -172,9 +200,13 @@ impl Handle {
     /// See [`Registrar::delete_name`]. Returns whether this node knew the name.
     pub fn delete_name(&self, topic: &str, channel: Option<&str>) -> bool {
         self.write(|own| {
-            let Some(row) = own.catalogue().row(topic) else { return false };
+            // The view shows the deletion only after this write.
+            let view = &self.shared.view;
+            if !view.has_topic(topic) {
+                return false;
+            }
             own.delete_name(topic, channel);
-            channel.is_none_or(|channel| row.channels().any(|name| name == channel))
+            channel.is_none_or(|channel| view.has_channel(topic, channel))
         })
     }
 

@@ -1,12 +1,17 @@
-//! What is wrong with this node's seeds and network, in sentences for an operator.
+//! What is wrong with this node's seeds, network and room, in sentences for an operator.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::{Handle, now_since};
 use crate::cluster::{PathTrouble, SeedFailure, SeedTrouble};
+use crate::node_state::{NODE_STATE_TOPICS_MAX, Quota, REGISTRATIONS_MAX};
 
 /// Most sentences about single members. A firewall between two sites concerns many alike.
 const PATH_TROUBLES_MAX: usize = 5;
+
+const TOO_LARGE_FOR_MEMBER: &str = "The node has more registrations than members of release 0.5.0 \
+    take, so /lookup leaves some out. Upgrade those members.";
 
 impl Handle {
     /// What keeps this node from joining other members, one sentence each.
@@ -19,6 +24,26 @@ impl Handle {
         }
         let failures = cluster.seed_troubles().into_iter();
         failures.map(|failure| seed_sentence(&self.shared.seeds[failure.seed], failure)).collect()
+    }
+
+    /// What `/lookup` leaves out because this node's state is full, one sentence each.
+    pub fn room_troubles(&self) -> Vec<String> {
+        let cluster = self.shared.cluster.lock();
+        let catalogue = cluster.catalogue();
+        let mut quotas = BTreeSet::from_iter(catalogue.exhausted_quotas());
+        if cluster.refused_nsqds() > 0 {
+            quotas.insert(Quota::Registered);
+        }
+        let has_refused = !quotas.is_empty();
+        if catalogue.is_too_large_for_member(usize::from(has_refused)) {
+            return vec![TOO_LARGE_FOR_MEMBER.to_owned()];
+        }
+        let mut sentences = Vec::from_iter(quotas.into_iter().map(quota_sentence));
+        for record in catalogue.full_nsqlookupds() {
+            let host = &record.producer.broadcast_address;
+            sentences.push(refusal_sentence(&format!("The nsqlookupd at {host}")));
+        }
+        sentences
     }
 
     /// What is wrong with this node's own network.
@@ -71,6 +96,28 @@ impl Handle {
             return Some(self.troubles().join("; "));
         }
         self.address_trouble()
+    }
+}
+
+fn refusal_sentence(who: &str) -> String {
+    format!(
+        "{who} refuses registrations of nsqds, so /lookup leaves out some of their topics. It has \
+         room for {REGISTRATIONS_MAX} topics and channels."
+    )
+}
+
+fn quota_sentence(quota: Quota) -> String {
+    match quota {
+        Quota::Registered => refusal_sentence("The node"),
+        Quota::Own => format!(
+            "The node has more topics and channels than it can announce, so /lookup leaves some \
+             out. The limit is {NODE_STATE_TOPICS_MAX} topics, or about 100000 names. A restart \
+             announces them if there is room by then."
+        ),
+        Quota::Names => format!(
+            "The node cannot keep more names of topics and channels that no nsqd has. The limit is \
+             {NODE_STATE_TOPICS_MAX} topics, or about 100000 names."
+        ),
     }
 }
 

@@ -5,8 +5,7 @@ use crate::audit::Touched;
 use crate::node_state::NodeState;
 
 impl Catalogue {
-    /// From now on records changes for [`take_touched`](Self::take_touched). Changed topics are no
-    /// longer marked for `publish`, which a simulation with an audit does not call.
+    /// From now on records changes for [`take_touched`](Self::take_touched).
     pub fn begin_audit(&mut self) {
         self.touched.get_or_insert_default();
         self.own.begin_audit();

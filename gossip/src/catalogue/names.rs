@@ -63,6 +63,8 @@ pub(super) struct Names {
     refused: usize,
     /// Counts the changes of what is stored for the next start.
     revision: u64,
+    /// Counts the changes of the durable names that running members have, and this node lacks.
+    seen_revision: u64,
     /// When this node last registered a name that no other node had.
     created_at: Option<Moment>,
     /// When a durable key of this node's state was last written.
@@ -176,25 +178,13 @@ impl Catalogue {
         }
     }
 
-    /// Drops all names of other nodes. Returns whether that has made room in this node's state.
-    pub(crate) fn drop_inherited(&mut self, now: Moment) -> bool {
-        let had_some = !self.names.inherited.is_empty();
+    /// Drops all names of other nodes.
+    pub(crate) fn drop_inherited(&mut self, now: Moment) {
         let Names { orphans, inherited, stored, .. } = &self.names;
         let all = orphans.keys().chain(inherited.keys()).chain(&stored.inherited);
         for name in Vec::from_iter(all.cloned()) {
             self.drop_name(name, now);
         }
-        had_some
-    }
-
-    /// Gives up the inherited names for a key that does not fit into this node's state. Returns
-    /// whether there were any.
-    pub(super) fn make_room_for(&mut self, key: &Key, now: Moment) -> bool {
-        if key.producer == ProducerId::NAMES || self.names.inherited.is_empty() {
-            return false;
-        }
-        self.names.refused += self.names.inherited.len();
-        self.drop_inherited(now)
     }
 
     /// Applies a deletion that is meant for an owner that is gone. Otherwise this node would show
@@ -222,6 +212,8 @@ impl Catalogue {
         mutant!(DropsNamesWithNode, return);
         let Some(node_state) = self.running_node_state(owner) else { return };
         let mut found = Vec::new();
+        // A thousand nsqds of the owner may have the same name.
+        let mut hosted = BTreeMap::new();
         for (key, entry) in node_state.live().filter(|(key, _)| is_durable(key)) {
             let Some(value) = &entry.value else { continue };
             let seen = self.change_requests.with_requests_applied(
@@ -231,13 +223,17 @@ impl Catalogue {
                 entry.ver,
                 value,
             );
-            if seen.is_some() && !self.is_hosted(key, Some(owner)) {
+            let is_hosted = *hosted
+                .entry((&key.topic, &key.channel))
+                .or_insert_with(|| self.is_hosted(key, Some(owner)));
+            if seen.is_some() && !is_hosted {
                 found.push((
                     name_of(key),
                     Source { owner, epoch: node_state.epoch, ver: entry.ver },
                 ));
             }
         }
+        self.names.seen_revision += 1;
         for (name, source) in found {
             self.names.hosted.remove(&name);
             if let Some(known) = self.names.inherited.get_mut(&name) {
@@ -245,6 +241,7 @@ impl Catalogue {
             } else if self.names.orphans.len() >= ORPHANS_MAX {
                 self.names.refused += 1;
             } else if self.own.get(&name).is_none() {
+                self.mark_dirty(&name.topic);
                 self.names.changed.insert(Arc::clone(&name.topic));
                 self.names.orphans.insert(name, source);
             }
@@ -254,12 +251,14 @@ impl Catalogue {
     /// Notes that the node state of a member has come, or is shown again.
     pub(super) fn note_new_node_state(&mut self) {
         self.names.has_new_node_state = true;
+        self.names.seen_revision += 1;
     }
 
     /// Notes a write of this node's own state.
     pub(super) fn note_own_write(&mut self, key: &Key, now: Moment) {
         if is_durable(key) {
             self.names.written_at = Some(now);
+            self.names.seen_revision += u64::from(!has_name(&self.own, &name_of(key)));
         }
         if key.producer != ProducerId::NAMES {
             return self.note_writes(self.me, std::slice::from_ref(key));
@@ -299,7 +298,14 @@ impl Catalogue {
         orphans.chain(self.names.stored.of_topic(topic))
     }
 
+    /// The topics that have such names.
+    pub(super) fn topics_of_unregistered_names(&self) -> BTreeSet<Name> {
+        let names = self.names.orphans.keys().chain(self.names.stored.all());
+        names.map(|name| Arc::clone(&name.topic)).collect()
+    }
+
     fn inherit(&mut self, name: Key, source: Option<Source>, now: Moment) {
+        self.mark_dirty(&name.topic);
         if self.own.get(&name).is_some() {
             return;
         }
@@ -310,7 +316,6 @@ impl Catalogue {
             self.names.inherited.insert(name, source);
         } else {
             self.names.refused += 1;
-            self.mark_dirty(&name.topic);
         }
     }
 
@@ -322,6 +327,7 @@ impl Catalogue {
                 .running_node_states(&name.topic)
                 .any(|(_, node_state)| has_name(node_state, &name))
             {
+                self.mark_dirty(&name.topic);
                 self.names.orphans.remove(&name);
             }
         } else if self.is_hosted(&name, None) {

@@ -1,4 +1,7 @@
-//! The rows of the lookup view, made from all node states.
+//! The rows of the lookup view, each made from all node states.
+//!
+//! A node answers lookups from rows that change by the key (`view_changes`). These are the oracle
+//! for them, and also know the producers of each channel.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,19 +13,9 @@ use super::{Catalogue, RemoteState};
 use crate::NodeId;
 use crate::node_state::{NodeState, ProducerId, Value};
 use crate::producer::ProducerRecord;
-use crate::view::{LookupView, TopicRow};
+use crate::view::TopicRow;
 
 impl Catalogue {
-    /// Brings `view` up to date with what has changed since the last call.
-    pub fn publish(&mut self, view: &LookupView) {
-        for topic in std::mem::take(&mut self.dirty_topics) {
-            view.set_topic(&topic, self.row(&topic));
-        }
-        if std::mem::take(&mut self.dirty_producers) {
-            view.set_producers(self.producers());
-        }
-    }
-
     /// The row of `topic`; `None` if this node knows neither the topic nor its name.
     pub fn row(&self, topic: &str) -> Option<TopicRow> {
         let mut row = TopicRow::default();
@@ -91,12 +84,16 @@ impl Catalogue {
         by_address.into_values().map(|(_, record)| Arc::clone(record)).collect()
     }
 
-    fn shows(&self, owner: NodeId) -> bool {
+    pub(super) fn shows(&self, owner: NodeId) -> bool {
         owner == self.me || self.remote_states.get(&owner).is_some_and(RemoteState::is_shown)
     }
 }
 
-fn record_of(node_state: &NodeState, producer: ProducerId) -> Option<&Arc<ProducerRecord>> {
+/// The record of a producer that is listed.
+pub(super) fn record_of(
+    node_state: &NodeState,
+    producer: ProducerId,
+) -> Option<&Arc<ProducerRecord>> {
     node_state.record(producer).filter(|record| is_listed(record))
 }
 

@@ -168,6 +168,7 @@ impl Cluster {
         self.own_changed(before, at);
         self.close_overdue(at);
         self.stalls.expire(at);
+        self.review_catch_up(at);
         if self.membership.has_left() {
             return;
         }

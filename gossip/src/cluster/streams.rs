@@ -22,7 +22,7 @@ use crate::framing::STREAM_BYTES_MAX;
 use crate::identity::{ClusterId, Identity};
 use crate::membership::MEMBERS_MAX;
 use crate::message::{Ask, FRAME_BYTES_MAX, Frame, Head, MemberState, Message, Purpose};
-use crate::node_state::Snapshot;
+use crate::node_state::{NODE_STATE_BYTES_MAX, Snapshot};
 use encryption::StreamEncryption;
 
 pub(super) use probes::ProbeAttempt;
@@ -44,7 +44,7 @@ const FRAME_ITEMS_MAX: usize = 1000;
 
 /// Maximum bytes of unfinished snapshots in all streams. A stream that exceeds this is closed, and
 /// its node state is requested again.
-pub(super) const STAGED_BYTES_MAX: usize = 32 * 1024 * 1024;
+pub(super) const STAGED_BYTES_MAX: usize = 2 * NODE_STATE_BYTES_MAX;
 
 /// Maximum number of node states from one stream that are broadcast again. If more are new here,
 /// all others lack them too, and comparing by stream is ten times cheaper.
@@ -447,7 +447,9 @@ impl Cluster {
         let is_join = conn.is_join();
         let called = (!conn.is_acceptor()).then_some(conn.addr);
         let purpose = conn.hello.map_or(Purpose::Pull, |(_, purpose)| purpose);
-        match (called, purpose, conn.turns) {
+        let turns = conn.turns;
+        self.note_offered(&theirs);
+        match (called, purpose, turns) {
             (None, Purpose::Pull, 1) => {
                 self.send_hello(id, Purpose::Pull);
                 self.write_node_states(now, id, asks);

@@ -1,25 +1,19 @@
 //! The keys of a node state, with their total size.
 
-use std::ops::Deref;
+use std::ops::{Add, Deref, Sub};
 
-use super::key::{self, Entry, Key};
+use super::key::{Entry, Key};
 use super::keys::Keys;
-
-/// How much a node state holds, deletions included.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Totals {
-    pub(super) keys: usize,
-    pub(super) topics: usize,
-    pub(super) bytes: usize,
-}
+use super::limits::{Quota, Totals};
 
 /// Keys with their last writes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entries {
     keys: Keys,
-    /// Size of the keys as a snapshot, and number of topics. Both include deletions.
-    bytes: usize,
-    topics: usize,
+    /// All keys, deletions included.
+    totals: Totals,
+    /// The live keys of each [`Quota`].
+    used: [Totals; 3],
     /// Hash of the live keys; 0 without an audit.
     pub(super) live_hash: u64,
 }
@@ -34,27 +28,28 @@ impl Deref for Entries {
 }
 
 impl Entries {
-    pub(super) fn totals(&self) -> Totals {
-        Totals { keys: self.keys.len(), topics: self.topics, bytes: self.bytes }
+    /// The amount of all keys, deletions included.
+    pub(super) const fn totals(&self) -> Totals {
+        self.totals
+    }
+
+    /// The amount of live keys that count against `quota`.
+    pub(super) const fn used(&self, quota: Quota) -> Totals {
+        self.used[quota as usize]
     }
 
     /// Writes `key`, and returns its old entry.
     pub(super) fn put(&mut self, key: Key, entry: Entry) -> Option<Entry> {
-        self.update_totals(&key, &entry, true);
-        let key_size = key::key_size(&key);
-        let topics = usize::from(key.is_topic());
-        let old = self.keys.put(key, entry);
-        if let Some(old) = &old {
-            self.bytes -= key_size + key::value_size(old.value.as_ref());
-            self.topics -= topics;
-        }
-        old
+        self.update_totals(&key, &entry, Totals::add);
+        let old = self.keys.put(key.clone(), entry)?;
+        self.update_totals(&key, &old, Totals::sub);
+        Some(old)
     }
 
     /// Removes `key`, and returns its entry.
     pub(super) fn remove(&mut self, key: &Key) -> Option<Entry> {
         let old = self.keys.remove(key)?;
-        self.update_totals(key, &old, false);
+        self.update_totals(key, &old, Totals::sub);
         Some(old)
     }
 
@@ -62,21 +57,18 @@ impl Entries {
     pub(super) fn take_deletions(&mut self, floor: u64) -> Vec<(Key, Entry)> {
         let taken = self.keys.take_deletions(floor);
         for (key, old) in &taken {
-            self.update_totals(key, old, false);
+            self.update_totals(key, old, Totals::sub);
         }
         taken
     }
 
-    /// Updates the totals after `entry` was added or removed.
-    fn update_totals(&mut self, key: &Key, entry: &Entry, comes: bool) {
-        let bytes = key::size(key, entry.value.as_ref());
-        let topics = usize::from(key.is_topic());
-        if comes {
-            self.bytes += bytes;
-            self.topics += topics;
-        } else {
-            self.bytes -= bytes;
-            self.topics -= topics;
+    /// Adds `entry` to the totals, or subtracts it.
+    fn update_totals(&mut self, key: &Key, entry: &Entry, update: fn(Totals, Totals) -> Totals) {
+        let amount = Totals::of(key, entry.value.as_ref());
+        self.totals = update(self.totals, amount);
+        if entry.value.is_some() {
+            let used = &mut self.used[Quota::of(key.producer) as usize];
+            *used = update(*used, amount);
         }
     }
 }

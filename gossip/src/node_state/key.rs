@@ -1,8 +1,6 @@
 //! The parts of a node state (keys, values, writes), and the deltas and snapshots that nodes
 //! exchange.
 
-use std::borrow::Borrow;
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 use grapevine_protocol::is_valid_name;
@@ -23,6 +21,11 @@ impl ProducerId {
     pub const NSQD: Self = Self(0);
     /// No producer at all: names from the lookup API, and those of nsqds that are gone.
     pub const NAMES: Self = Self(u32::MAX);
+
+    /// Whether it is an nsqd that has registered by nsqlookupd's TCP protocol.
+    pub fn is_registered_nsqd(self) -> bool {
+        self != Self::NSQD && self != Self::NAMES
+    }
 }
 
 /// The key of an entry. Keys are ordered by topic, so that everything about a topic is one range.
@@ -52,6 +55,10 @@ impl Key {
         Self::new(producer, "", "")
     }
 
+    pub(super) fn place(&self) -> Place<'_> {
+        (&self.topic, self.producer, &self.channel)
+    }
+
     /// Whether it is the registration of a topic.
     pub(super) fn is_topic(&self) -> bool {
         !self.topic.is_empty() && self.channel.is_empty()
@@ -66,62 +73,10 @@ impl Key {
     }
 }
 
-/// A place in the order of keys: a [`Key`], or the parts of one.
+/// A place in the order of keys: topic, producer and channel.
 ///
-/// A lookup by parts creates no key, which would cost more than the search.
-pub(super) trait Place {
-    /// The topic, by which keys are ordered first.
-    fn topic(&self) -> &str;
-
-    /// Producer and channel, by which the keys of a topic are ordered.
-    fn in_topic(&self) -> (ProducerId, &str);
-}
-
-impl Place for Key {
-    fn topic(&self) -> &str {
-        &self.topic
-    }
-
-    fn in_topic(&self) -> (ProducerId, &str) {
-        (self.producer, &self.channel)
-    }
-}
-
-impl Place for (&str, ProducerId, &str) {
-    fn topic(&self) -> &str {
-        self.0
-    }
-
-    fn in_topic(&self) -> (ProducerId, &str) {
-        (self.1, self.2)
-    }
-}
-
-impl<'a> Borrow<dyn Place + 'a> for Key {
-    fn borrow(&self) -> &(dyn Place + 'a) {
-        self
-    }
-}
-
-impl Ord for dyn Place + '_ {
-    fn cmp(&self, other: &Self) -> Ordering {
-        (self.topic(), self.in_topic()).cmp(&(other.topic(), other.in_topic()))
-    }
-}
-
-impl PartialOrd for dyn Place + '_ {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for dyn Place + '_ {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for dyn Place + '_ {}
+/// A search by these parts creates no key, which would cost more than the search.
+pub(super) type Place<'a> = (&'a str, ProducerId, &'a str);
 
 /// The value of a live key.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
@@ -227,18 +182,21 @@ pub enum Applied {
     Changed(Vec<Key>),
 }
 
+/// The [`size`] of a channel's registration with the longest names.
+pub(super) const REGISTRATION_BYTES_MAX: usize = 16 + 64 + 64 + 12;
+
 /// Upper bound of the encoded size of a write, in bytes.
 pub(super) fn size(key: &Key, value: Option<&Value>) -> usize {
     key_size(key) + value_size(value)
 }
 
 /// The key's share of [`size`].
-pub(super) fn key_size(key: &Key) -> usize {
+fn key_size(key: &Key) -> usize {
     16 + key.topic.len() + key.channel.len()
 }
 
 /// The value's share of [`size`].
-pub(super) fn value_size(value: Option<&Value>) -> usize {
+fn value_size(value: Option<&Value>) -> usize {
     match value {
         None => 1,
         Some(Value::Registered { .. }) => 12,
@@ -264,8 +222,7 @@ mod tests {
         let key = |&(topic, producer, channel): &(_, _, _)| Key::new(producer, topic, channel);
         for one in &all {
             for other in &all {
-                let place: &dyn Place = one;
-                assert_eq!(place.cmp(key(other).borrow()), key(one).cmp(&key(other)));
+                assert_eq!(one.cmp(&key(other).place()), key(one).cmp(&key(other)));
             }
         }
     }

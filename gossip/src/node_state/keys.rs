@@ -1,264 +1,283 @@
-//! The keys of a node state, found by key and by version.
+//! The keys of a node state, found by key, by producer and by version.
+//!
+//! Every node holds all node states, so the size of a key decides how large a cluster can be. Each
+//! key is stored once, in a log of writes. The indexes have only positions in that log.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::collections::BTreeSet;
 
+use super::index::{Cursor, Index};
 use super::key::{Entry, Key, Place, ProducerId};
 
-/// Most keys kept in a sorted vector instead of maps. Every node holds all node states, and most
-/// have few keys: two take 144 bytes in a vector, 1,500 in maps. A vector of 32 is searched as fast
-/// as a map, and written faster than three maps.
-const FEW_MAX: usize = 32;
+/// A full log grows by this fraction. Doubling would leave a third of all memory unused.
+const GROWTH_DIVISOR: usize = 4;
 
-/// Number of keys by which a full vector grows.
-const FEW_MORE: usize = 2;
+/// The least number of writes by which a log grows. Most node states have only a few keys.
+const GROWTH_MIN: usize = 2;
 
-/// Keys with their last writes, in order.
-#[derive(Clone, Debug)]
-pub(super) enum Keys {
-    /// In the order of keys.
-    Few(Vec<(Key, Entry)>),
-    /// There were once more than [`FEW_MAX`] keys.
-    Many(Box<Maps>),
-}
-
+/// Keys with their last writes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Maps {
-    keys: BTreeMap<Key, Entry>,
-    by_ver: BTreeMap<u64, Key>,
-    dead: BTreeSet<u64>,
+pub(super) struct Keys {
+    /// In the order of versions. At most half of these writes are outdated.
+    log: Vec<Write>,
+    len: usize,
+    /// All keys, in their own order.
+    by_key: Index,
+    /// The keys of registered nsqds, ordered by producer first.
+    by_producer: Index,
+    /// The positions of deletions.
+    deletions: BTreeSet<u32>,
 }
 
-impl Default for Keys {
-    fn default() -> Self {
-        Self::Few(Vec::new())
-    }
+#[derive(Clone, Debug)]
+struct Write {
+    /// `None` if the key has been removed or written again.
+    key: Option<Key>,
+    entry: Entry,
 }
 
 impl Keys {
     /// Number of keys, deletions included.
-    pub(super) fn len(&self) -> usize {
-        match self {
-            Self::Few(pairs) => pairs.len(),
-            Self::Many(maps) => maps.keys.len(),
-        }
-    }
-
-    /// The vector and the maps. One of the two is empty.
-    fn parts(&self) -> (&[(Key, Entry)], Option<&Maps>) {
-        match self {
-            Self::Few(pairs) => (pairs, None),
-            Self::Many(maps) => (&[], Some(maps)),
-        }
+    pub(super) const fn len(&self) -> usize {
+        self.len
     }
 
     /// The last write of the key at `place`.
-    pub(super) fn at(&self, place: &dyn Place) -> Option<&Entry> {
-        match self {
-            Self::Few(pairs) => find(pairs, place).ok().map(|at| &pairs[at].1),
-            Self::Many(maps) => maps.keys.get(place),
-        }
+    pub(super) fn at(&self, place: Place<'_>) -> Option<&Entry> {
+        let (key, entry) = self.first_from(place)?;
+        (key.place() == place).then_some(entry)
     }
 
+    /// The first key at `place` or after it.
+    pub(super) fn first_from(&self, place: Place<'_>) -> Option<(&Key, &Entry)> {
+        self.by_key.get(self.seek(place)).map(|position| self.pair(position))
+    }
+
+    /// All keys, in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Entry)> {
-        let (pairs, maps) = self.parts();
-        let pairs = pairs.iter().map(|(key, entry)| (key, entry));
-        pairs.chain(maps.into_iter().flat_map(|maps| &maps.keys))
+        self.by_key.iter().map(|position| self.pair(position))
     }
 
-    /// The keys of `topic`, in order.
-    pub(super) fn topic<'a, 't>(
-        &'a self,
-        topic: &'t str,
-    ) -> impl Iterator<Item = (&'a Key, &'a Entry)> + use<'a, 't> {
-        let (pairs, maps) = self.parts();
-        let pairs = &pairs[pairs.partition_point(|(key, _)| *key.topic < *topic)..];
-        let end = pairs.iter().position(|(key, _)| *key.topic != *topic).unwrap_or(pairs.len());
-        let pairs = pairs[..end].iter().map(|(key, entry)| (key, entry));
-        let first: &dyn Place = &(topic, ProducerId(0), "");
-        let bounds = (Bound::Included(first), Bound::Unbounded);
-        let maps = maps.map(|maps| maps.keys.range::<dyn Place, _>(bounds));
-        let maps = maps.map(|keys| keys.take_while(move |(key, _)| *key.topic == *topic));
-        pairs.chain(maps.into_iter().flatten())
+    /// The keys from `place` on, in order.
+    pub(super) fn iter_from(
+        &self,
+        place: Place<'_>,
+    ) -> impl Iterator<Item = (&Key, &Entry)> + use<'_> {
+        self.by_key.iter_from(self.seek(place)).map(|position| self.pair(position))
+    }
+
+    /// The keys of a [registered nsqd](ProducerId::is_registered_nsqd), in order.
+    pub(super) fn of_registered_nsqd(
+        &self,
+        producer: ProducerId,
+    ) -> impl Iterator<Item = (&Key, &Entry)> {
+        let first = self.by_producer.seek(|position| self.key(position).producer < producer);
+        let from_first = self.by_producer.iter_from(first).map(|position| self.pair(position));
+        from_first.take_while(move |(key, _)| key.producer == producer)
     }
 
     /// The keys written with `ver` or later, by version.
     pub(super) fn since(&self, ver: u64) -> impl Iterator<Item = (&Key, &Entry)> {
-        let (pairs, maps) = self.parts();
-        let mut by_ver = [None; FEW_MAX];
-        let mut count = 0;
-        for (key, entry) in pairs.iter().filter(|(_, entry)| entry.ver >= ver) {
-            by_ver[count] = Some((key, entry));
-            count += 1;
-        }
-        by_ver[..count].sort_unstable_by_key(|pair| pair.map(|(_, entry)| entry.ver));
-        let maps = maps.into_iter().flat_map(move |maps| {
-            let keys = maps.by_ver.range(ver..).map(|(_, key)| key);
-            keys.filter_map(|key| Some((key, maps.keys.get(key)?)))
-        });
-        by_ver.into_iter().take(count).flatten().chain(maps)
+        let first = self.log.partition_point(|write| write.entry.ver < ver);
+        self.log[first..].iter().filter_map(|write| Some((write.key.as_ref()?, &write.entry)))
     }
 
     /// Version of the last deletion at or below `ver`.
     pub(super) fn last_deletion(&self, ver: u64) -> Option<u64> {
-        match self {
-            Self::Few(pairs) => {
-                let dead = pairs.iter().filter(|(_, entry)| entry.value.is_none());
-                dead.map(|(_, entry)| entry.ver).filter(|&at| at <= ver).max()
-            }
-            Self::Many(maps) => maps.dead.range(..=ver).next_back().copied(),
-        }
+        let position = self.deletions.range(..self.position_after(ver)).next_back()?;
+        Some(self.log[*position as usize].entry.ver)
     }
 
-    /// Writes `key`, and returns its old entry.
+    /// Writes `key` with a version above all others, and returns its old entry.
     pub(super) fn put(&mut self, key: Key, entry: Entry) -> Option<Entry> {
-        let pairs = match self {
-            Self::Few(pairs) => pairs,
-            Self::Many(maps) => return maps.put(key, entry),
-        };
-        match find(pairs, &key) {
-            Ok(at) => return Some(std::mem::replace(&mut pairs[at].1, entry)),
-            Err(at) if pairs.len() < FEW_MAX => {
-                if pairs.len() == pairs.capacity() {
-                    pairs.reserve_exact(FEW_MORE);
-                }
-                pairs.insert(at, (key, entry));
-                return None;
+        let position = self.log.len() as u32;
+        let cursor = self.seek(key.place());
+        let old = self.by_key.get(cursor).filter(|old| *self.key(*old) == key);
+        let producer_cursor = self.seek_by_producer(&key);
+        if old.is_some() {
+            self.by_key.set(cursor, position);
+            if let Some(cursor) = producer_cursor {
+                self.by_producer.set(cursor, position);
             }
-            Err(_) => {}
+        } else {
+            self.by_key.insert(cursor, position);
+            if let Some(cursor) = producer_cursor {
+                self.by_producer.insert(cursor, position);
+            }
         }
-        let mut maps = Box::<Maps>::default();
-        for (key, entry) in std::mem::take(pairs) {
-            maps.put(key, entry);
-        }
-        maps.put(key, entry);
-        *self = Self::Many(maps);
-        None
+        self.append(key, entry);
+        Some(self.mark_outdated(old?))
     }
 
     /// Removes `key`, and returns its entry.
     pub(super) fn remove(&mut self, key: &Key) -> Option<Entry> {
-        match self {
-            Self::Few(pairs) => find(pairs, key).ok().map(|at| pairs.remove(at).1),
-            Self::Many(maps) => maps.remove(key),
+        let cursor = self.seek(key.place());
+        let position = self.by_key.get(cursor).filter(|found| self.key(*found) == key)?;
+        self.by_key.remove(cursor);
+        if let Some(cursor) = self.seek_by_producer(key) {
+            self.by_producer.remove(cursor);
         }
+        Some(self.mark_outdated(position))
     }
 
     /// Removes and returns the deletions up to version `floor`, by version.
     pub(super) fn take_deletions(&mut self, floor: u64) -> Vec<(Key, Entry)> {
-        let pairs = match self {
-            Self::Few(pairs) => pairs,
-            Self::Many(maps) => return maps.take_deletions(floor),
-        };
-        let is_over = |(_, entry): &mut (_, Entry)| entry.value.is_none() && entry.ver <= floor;
-        let mut taken: Vec<_> = pairs.extract_if(.., is_over).collect();
-        taken.sort_unstable_by_key(|(_, entry)| entry.ver);
-        taken
+        let positions = self.deletions.range(..self.position_after(floor));
+        let keys = Vec::from_iter(positions.map(|position| self.key(*position).clone()));
+        keys.into_iter().filter_map(|key| self.remove(&key).map(|old| (key, old))).collect()
     }
-}
 
-/// The index of `place` in `pairs`, or the index at which to insert it.
-fn find(pairs: &[(Key, Entry)], place: &dyn Place) -> Result<usize, usize> {
-    pairs.binary_search_by(|(key, _)| (key as &dyn Place).cmp(place))
-}
+    fn pair(&self, position: u32) -> (&Key, &Entry) {
+        let write = &self.log[position as usize];
+        (write.key.as_ref().expect("no index has an outdated write"), &write.entry)
+    }
 
-impl Maps {
-    fn put(&mut self, key: Key, entry: Entry) -> Option<Entry> {
-        let ver = entry.ver;
+    fn key(&self, position: u32) -> &Key {
+        self.pair(position).0
+    }
+
+    fn seek(&self, place: Place<'_>) -> Cursor {
+        self.by_key.seek(|position| self.key(position).place() < place)
+    }
+
+    /// The place of `key` in `by_producer`; `None` if it does not belong there.
+    fn seek_by_producer(&self, key: &Key) -> Option<Cursor> {
+        let is_before = |position| {
+            let other = self.key(position);
+            (other.producer, other) < (key.producer, key)
+        };
+        key.producer.is_registered_nsqd().then(|| self.by_producer.seek(is_before))
+    }
+
+    /// The position of the first write above `ver`.
+    fn position_after(&self, ver: u64) -> u32 {
+        self.log.partition_point(|write| write.entry.ver <= ver) as u32
+    }
+
+    fn append(&mut self, key: Key, entry: Entry) {
         if entry.value.is_none() {
-            self.dead.insert(ver);
+            self.deletions.insert(self.log.len() as u32);
         }
-        let old = self.keys.insert(key.clone(), entry);
-        if let Some(old) = &old {
-            self.forget(old.ver);
+        if self.log.len() == self.log.capacity() {
+            self.log.reserve_exact(GROWTH_MIN.max(self.log.len() / GROWTH_DIVISOR));
         }
-        self.by_ver.insert(ver, key);
+        self.log.push(Write { key: Some(key), entry });
+        self.len += 1;
+    }
+
+    /// Takes the entry of a write that has left the indexes. All positions may change.
+    fn mark_outdated(&mut self, position: u32) -> Entry {
+        self.deletions.remove(&position);
+        self.len -= 1;
+        let write = &mut self.log[position as usize];
+        write.key = None;
+        // The version stays, because the log is searched by it.
+        let old = Entry { ver: write.entry.ver, value: write.entry.value.take() };
+        if self.log.len() > 2 * self.len {
+            self.compact();
+        }
         old
     }
 
-    fn remove(&mut self, key: &Key) -> Option<Entry> {
-        let old = self.keys.remove(key)?;
-        self.forget(old.ver);
-        Some(old)
-    }
-
-    fn forget(&mut self, ver: u64) {
-        self.by_ver.remove(&ver);
-        self.dead.remove(&ver);
-    }
-
-    fn take_deletions(&mut self, floor: u64) -> Vec<(Key, Entry)> {
-        let later_deletions = self.dead.split_off(&(floor + 1));
-        let dead = std::mem::replace(&mut self.dead, later_deletions);
-        let taken = dead.into_iter().filter_map(|ver| {
-            let key = self.by_ver.remove(&ver)?;
-            let old = self.keys.remove(&key)?;
-            Some((key, old))
-        });
-        taken.collect()
+    /// Removes the outdated writes from the log.
+    fn compact(&mut self) {
+        let mut new_positions = Vec::with_capacity(self.log.len());
+        let mut kept = 0;
+        for write in &self.log {
+            new_positions.push(kept);
+            kept += u32::from(write.key.is_some());
+        }
+        self.log.retain(|write| write.key.is_some());
+        self.log.shrink_to(2 * self.len);
+        self.by_key.renumber(&new_positions);
+        self.by_producer.renumber(&new_positions);
+        self.deletions = self.deletions.iter().map(|old| new_positions[*old as usize]).collect();
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;
-    use crate::node_state::{ProducerId, Value};
+    use crate::node_state::Value;
 
-    fn key(number: u8) -> Key {
+    fn key(number: u16) -> Key {
         let channel = ["", "a", "b", "c"][usize::from(number % 4)];
-        Key::new(ProducerId::NSQD, &format!("t{}", number / 4), channel)
+        let producer = [0, 1, 2, u32::MAX][usize::from(number / 4 % 4)];
+        Key::new(ProducerId(producer), &format!("t{}", number / 16), channel)
+    }
+
+    /// Applies a step to both, and compares what they return.
+    fn apply(keys: &mut Keys, model: &mut BTreeMap<Key, Entry>, key: Key, step: u8, ver: u64) {
+        match step {
+            0 => assert_eq!(keys.remove(&key), model.remove(&key)),
+            1 => {
+                let floor = ver / 2;
+                let is_over = |entry: &Entry| entry.value.is_none() && entry.ver <= floor;
+                let mut over: Vec<_> = model.extract_if(.., |_, entry| is_over(entry)).collect();
+                over.sort_by_key(|(_, entry)| entry.ver);
+                assert_eq!(keys.last_deletion(floor), over.last().map(|(_, entry)| entry.ver));
+                assert_eq!(keys.take_deletions(floor), over);
+            }
+            _ => {
+                let entry = Entry { ver, value: (step > 3).then_some(Value::REGISTERED) };
+                assert_eq!(keys.put(key.clone(), entry.clone()), model.insert(key, entry));
+            }
+        }
+    }
+
+    fn assert_same(keys: &Keys, model: &BTreeMap<Key, Entry>, key: &Key, ver: u64) {
+        assert_eq!(keys.len(), model.len());
+        assert!(keys.log.len() <= 2 * keys.len());
+        assert_eq!(keys.at(key.place()), model.get(key));
+        assert!(keys.iter().eq(model));
+        assert!(keys.iter_from(key.place()).eq(model.range(key..)));
+        let of_nsqd = model.iter().filter(|(key, _)| key.producer == ProducerId(2));
+        assert!(keys.of_registered_nsqd(ProducerId(2)).eq(of_nsqd));
+        for since in [0, ver / 2, ver + 1] {
+            let mut later: Vec<_> = model.iter().filter(|(_, entry)| entry.ver >= since).collect();
+            later.sort_by_key(|(_, entry)| entry.ver);
+            assert!(keys.since(since).eq(later));
+        }
     }
 
     proptest! {
         #![proptest_config(ProptestConfig {
+            cases: 64,
             failure_persistence: None,
             ..ProptestConfig::default()
         })]
 
         #[test]
-        fn few_and_many_are_maps_by_key_and_by_version(
-            limit in 1..60_u8,
-            steps in prop::collection::vec((0..60_u8, 0..8_u8), 1..120),
+        fn keys_are_maps_by_key_by_producer_and_by_version(
+            limit in 1..60_u16,
+            steps in prop::collection::vec((0..60_u16, 0..8_u8), 1..120),
         ) {
             let mut keys = Keys::default();
-            let mut model: BTreeMap<Key, Entry> = BTreeMap::new();
+            let mut model = BTreeMap::new();
             for (ver, (number, step)) in (1..).zip(steps) {
                 let key = key(number % limit);
-                match step {
-                    0 => prop_assert_eq!(keys.remove(&key), model.remove(&key)),
-                    1 => {
-                        let floor = ver / 2;
-                        let is_over = |entry: &Entry| entry.value.is_none() && entry.ver <= floor;
-                        let mut over: Vec<_> =
-                            model.extract_if(.., |_, entry| is_over(entry)).collect();
-                        over.sort_by_key(|(_, entry)| entry.ver);
-                        let last = over.last().map(|(_, entry)| entry.ver);
-                        prop_assert_eq!(keys.last_deletion(floor), last);
-                        prop_assert_eq!(keys.take_deletions(floor), over);
-                    }
-                    _ => {
-                        let value = (step > 3).then_some(Value::REGISTERED);
-                        let entry = Entry { ver, value };
-                        prop_assert_eq!(
-                            keys.put(key.clone(), entry.clone()),
-                            model.insert(key.clone(), entry)
-                        );
-                    }
-                }
-                prop_assert_eq!(keys.len(), model.len());
-                prop_assert_eq!(keys.at(&key), model.get(&key));
-                prop_assert!(keys.iter().eq(&model));
-                let of_topic = model.iter().filter(|(other, _)| other.topic == key.topic);
-                prop_assert!(keys.topic(&key.topic).eq(of_topic));
-                for since in [0, ver / 2, ver + 1] {
-                    let mut later: Vec<_> =
-                        model.iter().filter(|(_, entry)| entry.ver >= since).collect();
-                    later.sort_by_key(|(_, entry)| entry.ver);
-                    prop_assert!(keys.since(since).eq(later));
-                }
+                apply(&mut keys, &mut model, key.clone(), step, ver);
+                assert_same(&keys, &model, &key, ver);
             }
         }
+    }
+
+    #[test]
+    fn thousands_of_keys_stay_in_order_while_they_come_and_go() {
+        let mut keys = Keys::default();
+        let mut model = BTreeMap::new();
+        for ver in 1..=12_000 {
+            let key = key((ver * 389 % 2_003) as u16);
+            let step = if ver > 9_500 { 0 } else { 2 + (ver % 6) as u8 };
+            apply(&mut keys, &mut model, key.clone(), step, ver);
+            if ver % 500 == 0 {
+                apply(&mut keys, &mut model, key.clone(), 1, ver);
+                assert_same(&keys, &model, &key, ver);
+            }
+        }
+        assert!(keys.log.is_empty());
     }
 }

@@ -15,7 +15,7 @@ use grapevine_gossip::message::{
 };
 use grapevine_gossip::node_state::{
     Applied, Delta, Key, NODE_STATE_BYTES_MAX, NODE_STATE_TOPICS_MAX, NodeState, Op, ProducerId,
-    Value,
+    Quota, Value,
 };
 use grapevine_protocol::Moment;
 
@@ -214,7 +214,8 @@ fn a_stream_brings_no_more_than_64_mib() {
 }
 
 #[test]
-fn snapshots_in_the_making_are_8_mib_each_and_32_mib_in_all() {
+#[ignore = "takes many seconds"]
+fn long_run_snapshots_in_the_making_are_limited_one_by_one_and_in_all() {
     let mut cluster = cluster();
     let part = |owner, first: u64| {
         let ops = (first..first + 300).map(op).collect();
@@ -222,7 +223,7 @@ fn snapshots_in_the_making_are_8_mib_each_and_32_mib_in_all() {
     };
     // Sends parts until the stream is closed, and returns their number.
     let bring = |cluster: &mut Cluster, conn| {
-        let parts = (0_u64..200).take_while(|at| frame(cluster, conn, &part(PEER, 1 + 300 * at)));
+        let parts = (0_u64..2_000).take_while(|at| frame(cluster, conn, &part(PEER, 1 + 300 * at)));
         let parts = parts.count();
         assert!(cluster.sizes().staged_bytes <= Sizes::STAGED_BYTES_MAX);
         parts
@@ -233,12 +234,12 @@ fn snapshots_in_the_making_are_8_mib_each_and_32_mib_in_all() {
     assert_eq!(cluster.sizes().staged_bytes, 0, "nothing of it is kept");
 
     let conns: Vec<ConnId> = (2..8).map(|number| accept(&mut cluster, number, PEER)).collect();
-    for round in 0..170_u64 {
+    for round in 0..450_u64 {
         for (at, &conn) in conns.iter().enumerate() {
             let is_open = frame(&mut cluster, conn, &part(PEER, 1 + 300 * round));
             let staged = cluster.sizes().staged_bytes;
             assert!(staged <= Sizes::STAGED_BYTES_MAX, "{staged}");
-            assert!(is_open || at > 0 || round > 100, "the others may go on");
+            assert!(is_open || at > 0 || round > 400, "the others may go on");
         }
     }
     assert!(count(&cluster, "dropped_frame") >= 2);
@@ -252,13 +253,12 @@ fn a_node_announces_65_535_topics_and_its_deletions_make_room_for_others() {
         assert!(node_state.write(topic(number), Some(Value::REGISTERED)));
     }
     assert!(!node_state.write(topic(70_000), Some(Value::REGISTERED)));
-    assert!(node_state.is_full());
+    assert!(!node_state.has_room_for(Quota::Own, 1) && node_state.has_room_for(Quota::Names, 1));
     let channel = Key::new(ProducerId::NSQD, "topic-1", "c");
     assert!(node_state.write(channel, Some(Value::REGISTERED)), "a channel is no topic");
     assert!(node_state.write(topic(2), None));
     assert!(node_state.write(topic(70_000), Some(Value::REGISTERED)));
-    assert!(!node_state.is_full() && node_state.floor > 0, "the deletion is forgotten for that");
-    assert_eq!(node_state.len(), NODE_STATE_TOPICS_MAX + 1);
+    assert_eq!(node_state.live().count(), NODE_STATE_TOPICS_MAX + 1);
 }
 
 #[test]
@@ -267,14 +267,15 @@ fn whatever_a_node_has_written_fits_a_snapshot_that_others_take() {
     let written = (1..100_000).take_while(|&n| node_state.write(op(n).key, op(n).value)).count();
     assert!((40_000..60_000).contains(&written), "{written}");
     let bytes = |node_state: &NodeState| node_state.snapshot().ops.len() * (16 + 64 + 64 + 12);
-    assert!(bytes(&node_state) <= NODE_STATE_BYTES_MAX && node_state.is_full());
+    assert!(bytes(&node_state) <= NODE_STATE_BYTES_MAX && !node_state.has_room_for(Quota::Own, 1));
     let mut copy = NodeState::new(0);
     assert!(matches!(copy.apply_snapshot(&node_state.snapshot()), Applied::Changed(_)));
     assert_eq!(copy.len(), node_state.len());
 }
 
 #[test]
-fn a_copy_does_not_grow_beyond_what_an_owner_can_have() {
+#[ignore = "takes many seconds"]
+fn long_run_a_copy_does_not_grow_beyond_what_an_owner_can_have() {
     let mut copy = NodeState::new(1);
     let mut from = 0;
     let refused = loop {

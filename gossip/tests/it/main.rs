@@ -12,6 +12,7 @@ mod model;
 mod names;
 mod net;
 mod network;
+mod registrations;
 mod rules;
 mod seeds;
 mod shell;

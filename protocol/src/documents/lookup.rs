@@ -1,5 +1,6 @@
 //! nsqlookupd's documents about the cluster.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// `GET /info` of nsqlookupd.
@@ -34,6 +35,33 @@ pub struct LookupDocument {
     pub channels: Vec<String>,
     /// The live nodes that hold the topic.
     pub producers: Vec<Producer>,
+}
+
+/// A [`LookupDocument`] as it is sent, with its index. Clones share the text.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct LookupAnswer {
+    json: Bytes,
+    index: u64,
+}
+
+impl LookupAnswer {
+    /// Encodes `document`.
+    pub fn new(document: &LookupDocument) -> Self {
+        // The text may be kept for long, so it has no spare capacity.
+        let json = Bytes::from(crate::go_json(document).into_boxed_slice());
+        let index = crate::stable_hash(&json).max(1);
+        Self { json, index }
+    }
+
+    /// The header `X-NSQ-Gossip-Index`: a hash of the text, which is never 0.
+    pub const fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// The body of the response.
+    pub fn into_json(self) -> Bytes {
+        self.json
+    }
 }
 
 /// `GET /nodes`

@@ -385,6 +385,9 @@ mutants! {
     W05 MovesWaitForJobs Everything
         "a planned move waits for running jobs, and takes them away in the end",
 
+    F01 ViewDropsSharedChannel Fleet
+        "a channel leaves /lookup when one of its nodes deletes it, although others have it",
+
     Canary Canary Canary
         "a write of this node's own is lost at once",
 }

@@ -5,11 +5,10 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use grapevine_gossip::agent::Watch;
-use grapevine_gossip::{Producer, ProducerId};
+use grapevine_gossip::{Lookup, ProducerId};
 use grapevine_http::{LookupSource, TopicWatch};
 use grapevine_protocol::documents::{
-    DebugProducer, LookupDocument, Member, MemberMove, MembersDocument, NodeProducer,
-    Producer as ProducerDocument,
+    DebugProducer, LookupAnswer, LookupDocument, Member, MemberMove, MembersDocument, NodeProducer,
 };
 use grapevine_protocol::{ChannelName, TopicName};
 
@@ -18,9 +17,11 @@ use super::ClusterLink;
 /// Reads the gossip view, writes through the gossip handle; never waits for another node.
 impl LookupSource for ClusterLink {
     fn lookup(&self, topic: &str) -> Option<LookupDocument> {
-        let found = self.view().lookup(topic)?;
-        let producers = found.producers.iter().map(|producer| document(producer)).collect();
-        Some(LookupDocument { channels: found.channels, producers })
+        self.view().lookup(topic).map(Lookup::into_document)
+    }
+
+    fn answer(&self, topic: &str) -> Option<LookupAnswer> {
+        self.view().answer(topic)
     }
 
     fn topics(&self) -> Vec<String> {
@@ -34,7 +35,7 @@ impl LookupSource for ClusterLink {
     fn nodes(&self) -> Vec<NodeProducer> {
         let nodes = self.view().nodes().into_iter().map(|node| {
             let (topics, tombstones) = node.topics.into_iter().unzip();
-            NodeProducer { producer: document(&node.producer), tombstones, topics }
+            NodeProducer { producer: node.producer.document(), tombstones, topics }
         });
         nodes.collect()
     }
@@ -51,7 +52,7 @@ impl LookupSource for ClusterLink {
             revision: member.version,
             uses_key: member.record.as_ref().map_or(0, |record| record.keys.used()),
             accepts_keys: member.record.as_ref().map_or_else(Vec::new, |it| it.keys.accepted()),
-            producer: member.record.map(|record| document(&record.producer)).unwrap_or_default(),
+            producer: member.record.map(|record| record.producer.document()).unwrap_or_default(),
         });
         let moves = self.handle().recent_transitions().into_iter().map(|one| MemberMove {
             at: one.at,
@@ -64,15 +65,15 @@ impl LookupSource for ClusterLink {
     }
 
     fn debug(&self) -> BTreeMap<String, Vec<DebugProducer>> {
-        self.view().debug()
+        self.handle().debug_table()
     }
 
-    fn create_topic(&self, topic: &TopicName) {
-        self.handle().write(|own| own.register(ProducerId::NAMES, topic, None));
+    fn create_topic(&self, topic: &TopicName) -> bool {
+        self.handle().write(|own| own.try_register(ProducerId::NAMES, topic, None))
     }
 
-    fn create_channel(&self, topic: &TopicName, channel: &ChannelName) {
-        self.handle().write(|own| own.register(ProducerId::NAMES, topic, Some(channel)));
+    fn create_channel(&self, topic: &TopicName, channel: &ChannelName) -> bool {
+        self.handle().write(|own| own.try_register(ProducerId::NAMES, topic, Some(channel)))
     }
 
     fn delete_topic(&self, topic: &str) {
@@ -104,18 +105,5 @@ struct GossipWatch(Watch);
 impl TopicWatch for GossipWatch {
     fn changed(&mut self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(self.0.changed())
-    }
-}
-
-fn document(producer: &Producer) -> ProducerDocument {
-    ProducerDocument {
-        remote_address: producer.remote_address.clone(),
-        hostname: producer.hostname.clone(),
-        broadcast_address: producer.broadcast_address.clone(),
-        tcp_port: i32::from(producer.tcp_port),
-        http_port: i32::from(producer.http_port),
-        version: producer.version.clone(),
-        topology_zone: producer.topology_zone.clone(),
-        topology_region: producer.topology_region.clone(),
     }
 }

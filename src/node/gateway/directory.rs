@@ -178,7 +178,7 @@ impl Directory {
             let watch = registry.cluster().handle().watch(topic);
             let mut roles = registry.existing_topic(topic).map(|topic| topic.watch_home());
             let role = roles.as_mut().map(|roles| trusted(registry, *roles.borrow_and_update()));
-            let found = registry.cluster().view().lookup(topic).unwrap_or_default().producers;
+            let found = registry.cluster().view().producers(topic);
             let count = found.len();
             let others = self.others(found);
             // The own node announces a topic before it has made all of its channels.
@@ -203,8 +203,8 @@ impl Directory {
     /// The other nodes that may deliver messages of a topic, sorted by address.
     pub(crate) fn peers_of(&self, topic: &str) -> Vec<Peer> {
         let Source::Gossip(registry) = &self.source else { return Vec::new() };
-        let found = registry.cluster().view().lookup(topic).unwrap_or_default();
-        delivering(registry, self.home_role(topic), self.others(found.producers))
+        let found = registry.cluster().view().producers(topic);
+        delivering(registry, self.home_role(topic), self.others(found))
     }
 
     /// What the own node does for a topic. Without a node, or without the topic, no home is known.

@@ -22,6 +22,8 @@ use http::StatusCode;
 use super::unreachable::Unreachable;
 use super::watch::{Wait, aged};
 
+const TOO_MANY_NAMES: ApiError = ApiError::unavailable("TOO_MANY_NAMES");
+
 /// The state that the handlers share.
 type Source = State<Arc<dyn LookupSource>>;
 
@@ -115,8 +117,7 @@ async fn debug(State(source): Source) -> Response {
 }
 
 async fn create_topic(State(source): Source, query: Query) -> Outcome {
-    source.create_topic(&topic_name(&query)?);
-    Ok(empty())
+    source.create_topic(&topic_name(&query)?).then(empty).ok_or(TOO_MANY_NAMES)
 }
 
 async fn delete_topic(State(source): Source, query: Query) -> Outcome {
@@ -132,8 +133,7 @@ async fn tombstone_topic(State(source): Source, query: Query) -> Outcome {
 
 async fn create_channel(State(source): Source, query: Query) -> Outcome {
     let (topic, channel) = topic_and_channel(&query)?;
-    source.create_channel(&topic, &channel);
-    Ok(empty())
+    source.create_channel(&topic, &channel).then(empty).ok_or(TOO_MANY_NAMES)
 }
 
 async fn delete_channel(State(source): Source, query: Query) -> Outcome {
@@ -250,14 +250,16 @@ mod tests {
             BTreeMap::from([("client::".into(), vec![registration])])
         }
 
-        fn create_topic(&self, topic: &TopicName) {
+        fn create_topic(&self, topic: &TopicName) -> bool {
             self.topics.lock().unwrap().entry(topic.to_string()).or_default();
+            !self.is_full
         }
 
-        fn create_channel(&self, topic: &TopicName, channel: &ChannelName) {
+        fn create_channel(&self, topic: &TopicName, channel: &ChannelName) -> bool {
             let mut topics = self.topics.lock().unwrap();
             topics.entry(topic.to_string()).or_default().insert(channel.to_string());
             self.changes.send_replace(());
+            !self.is_full
         }
 
         fn delete_topic(&self, topic: &str) {
@@ -359,6 +361,14 @@ mod tests {
         let refusal = ask(&api, "GET /lookup?topic=t&wait=1m&index=0").await;
         assert_eq!(refusal, r#"503 {"message":"TOO_MANY_WATCHES"}"#);
         assert!(ask(&api, "GET /lookup?topic=t&index=0").await.starts_with("404 "));
+    }
+
+    #[tokio::test]
+    async fn a_name_that_finds_no_room_gets_an_error() {
+        let api = api(Arc::new(Names { is_full: true, ..Names::default() }), None, false);
+        for line in ["POST /topic/create?topic=t", "POST /channel/create?topic=t&channel=c"] {
+            assert_eq!(ask(&api, line).await, r#"503 {"message":"TOO_MANY_NAMES"}"#);
+        }
     }
 
     async fn ask(api: &Api, line: &str) -> String {

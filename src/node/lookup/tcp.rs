@@ -5,12 +5,18 @@
 //! commands are answered and ignored, because gossip has its topics. Otherwise the member would be
 //! listed twice: here without its drain, and for minutes after its host has died.
 //!
+//! A registration that finds no room gets an error, and the connection stays with those that did.
+//! A stock nsqd never repeats a `REGISTER`, except on a new connection. So its connection is closed
+//! when there is room again.
+//!
 //! Source: nsqlookupd/lookup_protocol_v1.go (nsq 3103474b).
 
+use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
+use grapevine_gossip::node_state::REGISTRATIONS_MAX;
 use grapevine_gossip::{Handle, Producer, ProducerId};
 use grapevine_protocol::{
     ClientError, Code, LOOKUP_BODY_BYTES_MAX, LOOKUP_LINE_BYTES_MAX, LookupCommand, LookupDecoded,
@@ -160,7 +166,7 @@ impl Peer {
                 LookupDecoded::Command { command, consumed } => {
                     input.advance(consumed);
                     let answer = self.act(command, identity)?;
-                    lookup_response(output, answer);
+                    lookup_response(output, &answer);
                 }
                 LookupDecoded::Incomplete { at_end } => return Ok(Pause::NeedsInput(at_end)),
                 LookupDecoded::LineTooLong => return Err(End::Closed),
@@ -169,15 +175,22 @@ impl Peer {
         Ok(Pause::Full)
     }
 
-    fn act<'a>(&mut self, command: LookupCommand, identity: &'a [u8]) -> Result<&'a [u8], End> {
+    fn act<'a>(
+        &mut self,
+        command: LookupCommand,
+        identity: &'a [u8],
+    ) -> Result<Cow<'a, [u8]>, End> {
         match (command, &self.kind) {
             (LookupCommand::Identify(info), _) => {
-                self.identified(self.producer(info).map_err(End::Refused)?);
-                return Ok(identity);
+                self.identified(self.producer(info).map_err(End::Refused)?)?;
+                return Ok(Cow::Borrowed(identity));
             }
             (LookupCommand::Ping, _) => self.seen()?,
             (LookupCommand::Register(topic, channel), PeerKind::Producer(producer, _)) => {
-                self.handle.write(|own| own.register(*producer, &topic, channel.as_deref()));
+                let channel = channel.as_deref();
+                if !self.handle.write(|own| own.try_register(*producer, &topic, channel)) {
+                    return Ok(Cow::Owned(no_room("REGISTER").payload()));
+                }
             }
             (LookupCommand::Unregister(topic, channel), PeerKind::Producer(producer, _)) => {
                 self.handle.write(|own| own.unregister(*producer, &topic, channel.as_deref()));
@@ -188,10 +201,10 @@ impl Peer {
                 PeerKind::Member(_) | PeerKind::Unknown,
             ) => {}
         }
-        Ok(b"OK")
+        Ok(Cow::Borrowed(b"OK"))
     }
 
-    fn identified(&mut self, producer: Producer) {
+    fn identified(&mut self, producer: Producer) -> Result<(), End> {
         let remote = &self.remote;
         let address = &producer.broadcast_address;
         let maybe_member = is_grapevine_version(&producer.version);
@@ -202,12 +215,14 @@ impl Peer {
                 "producer is a cluster member; its topics are known through gossip"
             );
             self.kind = PeerKind::Member(Box::new(producer));
-            return;
+            return Ok(());
         }
         info!(producer = %remote, address, "producer connected");
         let said = maybe_member.then(|| Box::new(producer.clone()));
-        let id = self.handle.write(|own| own.producer_connected(producer));
+        let id = self.handle.write(|own| own.try_connect(producer));
+        let id = id.ok_or_else(|| End::Refused(no_room("IDENTIFY")))?;
         self.kind = PeerKind::Producer(id, said);
+        Ok(())
     }
 
     /// Handles a PING, and checks whether the producer is a member of this cluster now.
@@ -218,6 +233,10 @@ impl Peer {
                 let Some(producer) = said.take_if(|producer| self.handle.is_member(producer))
                 else {
                     self.handle.write(|own| own.producer_seen(*id));
+                    if self.handle.write(|own| own.should_register_again(*id)) {
+                        info!(producer = %self.remote, "there is room; producer must register again");
+                        return Err(End::Closed);
+                    }
                     return Ok(());
                 };
                 info!(
@@ -254,6 +273,15 @@ impl Peer {
             topology_region: info.topology_region,
         })
     }
+}
+
+/// The error for a command that would exceed the limit of registrations.
+fn no_room(command: &str) -> ClientError {
+    let detail = format!(
+        "{command} failed: too many registrations; a node takes at most {REGISTRATIONS_MAX} topics \
+         and channels, so register at another one"
+    );
+    ClientError::new(Code::Invalid, detail)
 }
 
 /// Why running commands has paused.

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use grapevine_http::{ApiError, LookupSource, Outcome, Presence, Query, v1_json_text};
-use grapevine_protocol::{go_json, parse_duration};
+use grapevine_protocol::documents::LookupAnswer;
+use grapevine_protocol::parse_duration;
 use http::header::HeaderName;
 use http::{HeaderValue, StatusCode};
 use tokio::time::Instant;
@@ -64,7 +64,7 @@ impl Wait {
         client: &Presence,
     ) -> Outcome {
         let mut answer = Answer::of(source, topic);
-        if self.time.is_zero() || self.index != Some(answer.index) {
+        if self.time.is_zero() || self.index != Some(answer.index()) {
             return Ok(answer.into_response());
         }
         let until = Instant::now() + self.time;
@@ -72,7 +72,7 @@ impl Wait {
         loop {
             // Read the answer after the watch began, so that no change is missed.
             answer = Answer::of(source, topic);
-            if self.index != Some(answer.index) {
+            if self.index != Some(answer.index()) {
                 break;
             }
             let has_changed = tokio::select! {
@@ -92,25 +92,25 @@ pub(crate) fn go_duration(text: &str) -> Option<Duration> {
     u64::try_from(parse_duration(text).ok()?).ok().map(Duration::from_nanos)
 }
 
-/// An answer of `/lookup` and its index.
-struct Answer {
-    document: Option<Bytes>,
-    index: u64,
-}
+/// An answer of `/lookup`; `None` if the topic is not known.
+struct Answer(Option<LookupAnswer>);
 
 impl Answer {
     fn of(source: &dyn LookupSource, topic: &str) -> Self {
-        let document = source.lookup(topic).map(|found| Bytes::from(go_json(&found)));
-        let index = document.as_deref().map_or(0, hash);
-        Self { document, index }
+        Self(source.answer(topic))
+    }
+
+    fn index(&self) -> u64 {
+        self.0.as_ref().map_or(0, LookupAnswer::index)
     }
 
     fn into_response(self) -> Response {
-        let mut response = match self.document {
-            Some(document) => v1_json_text(StatusCode::OK, document),
+        let index = self.index();
+        let mut response = match self.0 {
+            Some(answer) => v1_json_text(StatusCode::OK, answer.into_json()),
             None => NOT_FOUND.into_response(),
         };
-        response.headers_mut().insert(INDEX, HeaderValue::from(self.index));
+        response.headers_mut().insert(INDEX, HeaderValue::from(index));
         response
     }
 }
@@ -125,13 +125,11 @@ pub(crate) fn aged(source: &dyn LookupSource, answer: impl IntoResponse) -> Resp
     response
 }
 
-/// A hash that is never 0.
-fn hash(bytes: &[u8]) -> u64 {
-    grapevine_protocol::stable_hash(bytes).max(1)
-}
-
 #[cfg(test)]
 mod tests {
+    use grapevine_protocol::documents::LookupDocument;
+    use grapevine_protocol::stable_hash;
+
     use super::*;
 
     fn wait(query: &str) -> Result<Wait, &'static str> {
@@ -154,6 +152,12 @@ mod tests {
 
     #[test]
     fn an_index_is_the_same_on_every_machine() {
-        assert_eq!(hash(b"foobar"), 0x8594_4171_f739_67e8, "the published FNV-1a test vector");
+        assert_eq!(
+            stable_hash(b"foobar"),
+            0x8594_4171_f739_67e8,
+            "the published FNV-1a test vector"
+        );
+        let answer = LookupAnswer::new(&LookupDocument::default());
+        assert_eq!(answer.index(), stable_hash(br#"{"channels":[],"producers":[]}"#));
     }
 }

@@ -176,5 +176,6 @@ impl<'a> Publisher<'a> {
         let registry = &self.topic.registry;
         registry.health().succeeded(Task::Write, Some(&self.topic.name));
         registry.note_unsynced(self.topic.core.appended(count), count);
+        registry.cluster().handle().topic_got_messages(&self.topic.name);
     }
 }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use grapevine_protocol::documents::{
-    DebugProducer, LookupDocument, Member, MembersDocument, NodeProducer, Producer,
+    DebugProducer, LookupAnswer, LookupDocument, Member, MembersDocument, NodeProducer, Producer,
 };
 use grapevine_protocol::{ChannelName, TopicName};
 
@@ -15,6 +15,10 @@ use grapevine_protocol::{ChannelName, TopicName};
 pub trait LookupSource: Send + Sync {
     /// The answer to `/lookup`; `None` if the topic was never registered or created.
     fn lookup(&self, topic: &str) -> Option<LookupDocument>;
+    /// The same as it is sent. A source may keep it until the topic changes.
+    fn answer(&self, topic: &str) -> Option<LookupAnswer> {
+        self.lookup(topic).as_ref().map(LookupAnswer::new)
+    }
     /// Every topic.
     fn topics(&self) -> Vec<String>;
     /// The channels of a topic; empty if the topic is unknown.
@@ -25,10 +29,10 @@ pub trait LookupSource: Send + Sync {
     fn members(&self) -> MembersDocument;
     /// The registration table: keys `client::`, `topic:<t>:`, `channel:<t>:<c>`.
     fn debug(&self) -> BTreeMap<String, Vec<DebugProducer>>;
-    /// Registers the name of a topic.
-    fn create_topic(&self, topic: &TopicName);
-    /// Registers the names of a topic and its channel.
-    fn create_channel(&self, topic: &TopicName, channel: &ChannelName);
+    /// Registers the name of a topic. Returns false if there is no room for it.
+    fn create_topic(&self, topic: &TopicName) -> bool;
+    /// Registers the names of a topic and its channel. Returns false if there is no room for them.
+    fn create_channel(&self, topic: &TopicName, channel: &ChannelName) -> bool;
     /// Removes a topic, its channels and their registrations.
     fn delete_topic(&self, topic: &str);
     /// Removes a channel and its registrations. Returns false if the channel is unknown.

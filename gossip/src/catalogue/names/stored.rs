@@ -17,9 +17,9 @@ use grapevine_protocol::Moment;
 
 use super::{Catalogue, Source, has_name, is_durable, name_of, of_topic};
 use crate::NodeId;
-use crate::node_state::{Key, ProducerId};
+use crate::node_state::{Entry, Key, ProducerId};
 
-/// Largest file of names, for its writer and its reader: twice the largest node state.
+/// Largest file of names, for its writer and its reader: twice the room for names.
 pub const NAMES_FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Most witnesses in a file.
@@ -133,6 +133,10 @@ impl StoredNames {
         own.chain(of_topic(&self.seen, topic))
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = &Key> {
+        self.created.iter().chain(self.of_others())
+    }
+
     /// The names that came from other members.
     pub(super) fn of_others(&self) -> impl Iterator<Item = &Key> {
         self.inherited.iter().chain(self.seen.keys())
@@ -155,7 +159,7 @@ fn parse_seen(text: &str) -> Option<(Key, NodeId)> {
 impl Catalogue {
     /// Shows the names of the last run, until [`register_stored`](Self::register_stored).
     pub(crate) fn restore_names(&mut self, stored: StoredNames) {
-        for name in stored.created.iter().chain(&stored.inherited).chain(stored.seen.keys()) {
+        for name in stored.all() {
             self.mark_dirty(&name.topic);
         }
         self.names.stored = stored;
@@ -207,12 +211,32 @@ impl Catalogue {
         self.names.revision += 1;
     }
 
-    /// A number that changes with the names of running members.
+    /// A number that changes with the durable names of running members.
     pub fn seen_revision(&self) -> u64 {
-        let running = self.remote_states().filter_map(|(owner, _)| self.running_node_state(owner));
-        running.fold(0, |sum, node_state| {
-            sum.wrapping_add(node_state.epoch).wrapping_add(node_state.ver)
-        })
+        self.names.seen_revision
+    }
+
+    /// Notes the writes above version `before` of a running member. Most of them give it no new
+    /// name, and take none away: a channel is ephemeral, or another of its nsqds has the name too.
+    pub(in crate::catalogue) fn note_seen_writes(
+        &mut self,
+        owner: NodeId,
+        keys: &[Key],
+        before: u64,
+    ) {
+        let Some(node_state) = self.node_state(owner) else { return };
+        let changes_names = |key: &Key| {
+            let name = name_of(key);
+            if node_state.get(key).is_none() {
+                return !has_name(node_state, &name);
+            }
+            let is_old = |entry: &Entry| entry.value.is_some() && entry.ver <= before;
+            !node_state.entry(&name).is_some_and(is_old)
+                && !node_state.registrations(&name).any(|(_, entry)| is_old(entry))
+        };
+        if keys.iter().filter(|key| is_durable(key)).any(changes_names) {
+            self.names.seen_revision += 1;
+        }
     }
 
     /// The durable names of running members that this node does not have itself.
@@ -221,7 +245,11 @@ impl Catalogue {
             self.remote_states().filter_map(|(it, _)| Some((it, self.running_node_state(it)?)));
         let keys = running.flat_map(|(owner, all)| all.live().map(move |(key, _)| (key, owner)));
         let durable = keys.take(SEEN_KEYS_MAX).filter(|(key, _)| is_durable(key));
-        let names = durable.map(|(key, owner)| (name_of(key), owner));
+        let mut owners = BTreeMap::new();
+        for (key, owner) in durable {
+            owners.insert((&key.topic, &key.channel), (key, owner));
+        }
+        let names = owners.into_values().map(|(key, owner)| (name_of(key), owner));
         names.filter(|(name, _)| !has_name(&self.own, name)).collect()
     }
 

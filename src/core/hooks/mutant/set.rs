@@ -50,6 +50,8 @@ pub enum Set {
     Replays,
     /// Bugs in which two features meet, found by the scenario `everything`.
     Everything,
+    /// Bugs that show where machines come and go, found by the scenario `fleet`.
+    Fleet,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.

@@ -1,0 +1,78 @@
+//! Decides whether this node's state has room for another key, and remembers what had none.
+
+use std::sync::Arc;
+
+use super::Catalogue;
+use crate::node_state::{ProducerId, Quota};
+use crate::producer::ProducerRecord;
+
+/// The one release that is accepted as a member, and takes only small node states.
+const RELEASE_WITH_SMALL_STATES: &str = "1.3.0+grapevine.0.5.0";
+
+impl Catalogue {
+    /// Whether `quota` has room for `count` more registrations, however long their names are.
+    pub fn has_room_for(&self, quota: Quota, count: usize) -> bool {
+        self.own.has_room_for(quota, count) && !self.is_held_to_small_state(quota, count)
+    }
+
+    /// The quotas that have refused a key, and are still used up.
+    pub fn exhausted_quotas(&self) -> impl Iterator<Item = Quota> {
+        self.exhausted.iter().copied().filter(|quota| !self.has_room_for(*quota, 1))
+    }
+
+    /// The records of the nsqlookupd members that have no room for another registration. Nobody
+    /// asks such a member for its troubles, so the node with the lowest id reports them.
+    pub fn full_nsqlookupds(&self) -> Vec<Arc<ProducerRecord>> {
+        let mut full = Vec::new();
+        for owner in self.remote_states.keys() {
+            let Some(node_state) = self.running_node_state(*owner) else { continue };
+            let Some(record) = node_state.record(ProducerId::NSQD) else { continue };
+            if record.producer.stores_messages() {
+                if *owner < self.me {
+                    return Vec::new();
+                }
+            } else if !node_state.has_room_for(Quota::Registered, 1) {
+                full.push(Arc::clone(record));
+            }
+        }
+        full
+    }
+
+    /// Whether a member runs release 0.5.0, and would refuse this node's state with `count` more
+    /// registrations.
+    pub fn is_too_large_for_member(&self, count: usize) -> bool {
+        if self.own.is_small(count) {
+            return false;
+        }
+        let running = self.remote_states.keys().filter_map(|it| self.running_node_state(*it));
+        let mut records = running.filter_map(|node_state| node_state.record(ProducerId::NSQD));
+        records.any(|record| record.producer.version == RELEASE_WITH_SMALL_STATES)
+    }
+
+    /// Whether a new key must be refused for the sake of an older member. Deletions are forgotten
+    /// early if that makes room.
+    pub(super) fn must_stay_small(&mut self, quota: Quota) -> bool {
+        if self.is_too_large_for_member(1) {
+            self.own.forget_deletions(self.own.ver);
+            self.touch(self.me);
+        }
+        self.is_held_to_small_state(quota, 1)
+    }
+
+    fn is_held_to_small_state(&self, quota: Quota, count: usize) -> bool {
+        // This node's own topics must reach at least the members that can take them.
+        quota != Quota::Own && self.is_too_large_for_member(count)
+    }
+
+    /// Notes that a new key has found no room, and logs the first one.
+    pub(super) fn note_no_room(&mut self, quota: Quota) {
+        if self.exhausted.insert(quota) {
+            tracing::warn!(?quota, "too many topics and channels; /lookup does not list new ones");
+        }
+    }
+
+    /// Forgets the refusals of quotas that have room again.
+    pub(super) fn review_room(&mut self) {
+        self.exhausted = self.exhausted_quotas().collect();
+    }
+}
