@@ -160,6 +160,15 @@ groups:
           summary: "{{ $labels.instance }} cannot reach part of its cluster"
           description: "`grapevine status` names the seeds and why they fail."
 
+      - alert: GrapevineLookupFull
+        expr: grapevine_troubles{kind="lookup_full"}
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} reports too many registrations"
+          description: Consumers do not find some topics. `grapevine status` names the limit.
+
       - alert: GrapevineBadNetwork
         expr: grapevine_troubles{kind=~"network|link"}
         for: 5m

@@ -219,6 +219,8 @@ tests:
         values: 1x20
       - series: grapevine_troubles{instance="a", kind="damaged"}
         values: 1x20
+      - series: grapevine_troubles{instance="a", kind="lookup_full"}
+        values: 1x20
       - series: grapevine_ready{instance="a"}
         values: 0x20
       - series: grapevine_draining{instance="a"}
@@ -233,6 +235,13 @@ tests:
             exp_annotations:
               summary: a cannot reach part of its cluster
               description: "`grapevine status` names the seeds and why they fail."
+      - eval_time: 15m
+        alertname: GrapevineLookupFull
+        exp_alerts:
+          - exp_labels: { instance: a, kind: lookup_full, severity: critical }
+            exp_annotations:
+              summary: a reports too many registrations
+              description: Consumers do not find some topics. `grapevine status` names the limit.
       - eval_time: 15m
         alertname: GrapevineBadNetwork
         exp_alerts:

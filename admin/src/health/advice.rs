@@ -111,6 +111,9 @@ impl Kind {
             Self::SafetyDiffers => {
                 "Give all nodes the same -safety, and restart them one at a time."
             }
+            Self::LookupFull => {
+                "Register some nsqds elsewhere, or delete the topics and channels that nobody needs."
+            }
             Self::TwoNodes => "Add a third node.",
             Self::UnevenHomes => "Run `grapevine rebalance`.",
             Self::HeldBack => {

@@ -58,6 +58,7 @@ kinds! {
     AllDraining "all_draining" Error "all nodes are draining";
     HomeWaits "home_waits" Error "home unavailable";
     Full "full" Error "full";
+    LookupFull "lookup_full" Error "too many registrations";
     Missing "missing" Warning "stopped";
     WrongKey "wrong_key" Warning "wrong gossip key";
     GaveUp "gave_up" Warning "duplicate node id";
