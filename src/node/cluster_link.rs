@@ -91,6 +91,12 @@ impl ClusterLink {
         }
     }
 
+    /// Why lookups cannot be trusted yet. A node that no other one answers waits only for `grace`.
+    pub(crate) fn why_catching_up(&self, grace: Duration) -> Option<String> {
+        let reason = "JOINING: this node does not know the cluster's topics yet";
+        self.handle.is_catching_up(grace).then(|| reason.to_owned())
+    }
+
     /// Channels a new topic must have before its first message.
     pub(crate) fn channels_for_new_topic(&self, topic: &TopicName) -> Vec<String> {
         self.handle.view().channels_for_new_topic(topic)

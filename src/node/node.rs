@@ -154,6 +154,7 @@ impl Node {
             cluster,
             handles: Arc::clone(&self.handles),
             startup: Arc::clone(self.registry.startup()),
+            init_grace: self.registry.init_grace(),
             http_auth: self.http_auth.clone(),
             broadcast_address: self.options.broadcast_address.clone(),
             hostname: self.hostname.clone(),

@@ -146,7 +146,7 @@ fn lookup_api(server: LookupServer, requires_tls: bool) -> Api {
         .open()
         .probe("/health/ready", status::ready_for_lookups)
         .open()
-        .with_state(Arc::clone(&server.startup));
+        .with_state(Arc::new(server.clone()));
     let metrics = metrics::of_cluster(server.cluster.clone());
     let api =
         super::lookup::api::api(Arc::new(server.cluster), Some(server.unreachable), requires_tls);

@@ -52,6 +52,9 @@ async fn why_not_serving(node: &Node) -> Option<String> {
     {
         return Some(format!("JOINING: {reason}"));
     }
+    if let Some(reason) = registry.why_catching_up() {
+        return Some(reason);
+    }
     let reason = registry.why_not_ready()?;
     let others_store = registry.others_may_store() || is_another_node_ready(&node.gateway).await;
     others_store.then_some(reason)

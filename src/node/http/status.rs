@@ -15,7 +15,7 @@ use http::{HeaderMap, StatusCode};
 use serde::Serialize;
 
 use crate::Node;
-use crate::startup::Startup;
+use crate::lookup::LookupServer;
 
 /// Maximum time that `/ping` waits for the end of the start, so that scripts find the topics
 /// loaded. Kubernetes probes time out after a second.
@@ -40,11 +40,11 @@ pub(super) async fn ping(State(node): State<Arc<Node>>, headers: HeaderMap) -> R
     plain(status, health.text())
 }
 
-/// `OK` if the node accepts messages, else 503 and why not.
+/// `OK` if the node accepts messages and knows the cluster's topics, else 503 and why not.
 ///
 /// `/ping` differs: there, a starting or draining node is `OK`.
 pub(super) async fn ready(State(node): State<Arc<Node>>) -> Response {
-    match node.registry.why_not_ready() {
+    match node.registry.why_probe_fails() {
         None => plain(StatusCode::OK, "OK"),
         Some(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, reason),
     }
@@ -62,11 +62,15 @@ pub(super) async fn live() -> Response {
     plain(StatusCode::OK, "OK")
 }
 
-/// `OK` if the server answers lookups, or 503 during the start.
-pub(super) async fn ready_for_lookups(State(startup): State<Arc<Startup>>) -> Response {
-    match startup.is_over() {
-        true => plain(StatusCode::OK, "OK"),
-        false => plain(StatusCode::SERVICE_UNAVAILABLE, startup.text()),
+/// `OK` if the server answers lookups, or 503 during its start and its join.
+pub(super) async fn ready_for_lookups(State(server): State<Arc<LookupServer>>) -> Response {
+    let reason = match server.startup.is_over() {
+        true => server.cluster.why_catching_up(server.init_grace),
+        false => Some(server.startup.text()),
+    };
+    match reason {
+        None => plain(StatusCode::OK, "OK"),
+        Some(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, reason),
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod unreachable;
 pub(super) mod watch;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use grapevine_auth::http_auth::HttpAuth;
 
@@ -22,6 +23,8 @@ pub(crate) struct LookupServer {
     pub(crate) handles: Arc<Handles>,
     /// Lookups wait until the start is over.
     pub(crate) startup: Arc<Startup>,
+    /// How long the server is not ready while no other node answers.
+    pub(crate) init_grace: Duration,
     /// Checks HTTP requests; `None`: all requests are allowed.
     pub(crate) http_auth: Option<Arc<HttpAuth>>,
     /// The server's address, as producers are told.

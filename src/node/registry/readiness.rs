@@ -82,6 +82,16 @@ impl Registry {
         })
     }
 
+    /// Why this node's lookups cannot be trusted yet.
+    pub(crate) fn why_catching_up(&self) -> Option<String> {
+        self.cluster.why_catching_up(self.init_grace())
+    }
+
+    /// Why a load balancer should send neither publishes nor lookups here.
+    pub(crate) fn why_probe_fails(&self) -> Option<String> {
+        self.why_not_ready().or_else(|| self.why_catching_up())
+    }
+
     /// Why all publishes are refused for lack of replicas.
     pub(crate) fn why_no_replicas(&self) -> Option<String> {
         let lacks_nodes = self.replication.lacks_nodes(self.clock.moment());

@@ -28,6 +28,9 @@ use crate::startup::Startup;
 /// Maximum time that lookups wait for the seeds' data. Clients wait longer for their answers.
 const FIRST_SYNC_MAX: Duration = Duration::from_secs(1);
 
+/// How long an nsqlookupd is not ready while no seed answers: the default of `-init-grace`.
+const INIT_GRACE: Duration = Duration::from_secs(5);
+
 /// Time between two attempts to bind a port that is in use.
 const PORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -64,6 +67,7 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
         cluster,
         handles: Handles::of_process(Arc::default()),
         startup: Arc::new(Startup::default()),
+        init_grace: INIT_GRACE,
         http_auth: auth_file.as_ref().map(|file| HttpAuth::new(Arc::clone(file), None)),
         broadcast_address: options.broadcast_address.clone(),
         hostname,

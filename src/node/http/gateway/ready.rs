@@ -47,6 +47,9 @@ async fn why_not_ready(node: &Node) -> Option<String> {
     if let Some(reason) = node.registry.cluster().handle().why_shut_out() {
         return Some(format!("NOK - {reason}"));
     }
+    if let Some(reason) = node.registry.why_catching_up() {
+        return Some(reason);
+    }
     why_cut_off(node).await
 }
 

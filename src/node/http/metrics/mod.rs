@@ -43,7 +43,7 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
         gauge("process_resident_memory_bytes", "Resident memory of the process.", resident);
     }
     let is_well = registry.health().is_ok();
-    let is_ready = registry.why_not_ready().is_none();
+    let is_ready = registry.why_probe_fails().is_none();
     let is_draining = registry.is_draining();
     gauge(
         "grapevine_ready",
