@@ -7,7 +7,9 @@
 //! model to its own report.
 
 mod advice;
+mod backlog;
 mod balance;
+mod causes;
 mod channels;
 mod denial;
 mod homes;
@@ -18,15 +20,19 @@ mod protection;
 mod queues;
 mod replicas;
 mod report;
+mod silent;
 mod stops;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use serde::Serialize;
 
+pub use self::backlog::KnownBacklog;
 pub use self::balance::HomeMove;
+pub use self::causes::Problem;
 pub use self::channels::{ChannelRow, Selection, channel_rows};
 pub use self::denial::Denial;
 pub use self::homes::TopicHome;
@@ -39,7 +45,25 @@ pub use self::report::{
     Queue, ReplicationFactors, Report, ReportedBacklog, Resources,
 };
 pub use self::stops::{RESTART_SECONDS_MAX, Stop, StopStage};
-use crate::words::Clock;
+use crate::words::{Clock, listed};
+
+/// Most nodes that a sentence names.
+const NAMES_MAX: usize = 5;
+
+/// Of a longer list, it names only so many.
+const EXAMPLES_MAX: usize = 3;
+
+/// How many of `count` nodes a sentence names.
+const fn most_named(count: usize) -> usize {
+    if count <= NAMES_MAX { count } else { EXAMPLES_MAX }
+}
+
+/// `a, b and c`, or `a, b, c and 9 more`.
+fn few_names<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    let names = Vec::from_iter(names);
+    let most = most_named(names.len());
+    listed(names, most)
+}
 
 /// One thing that an operator should know.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
@@ -63,17 +87,50 @@ pub struct Trouble {
     /// The id of the message that fails or blocks its key; empty for other kinds.
     #[serde(skip)]
     pub message_id: String,
+    /// The kind of the trouble that it probably follows from.
+    pub caused_by: Option<Kind>,
+    /// The trouble of each node, if this one sums up several.
+    pub details: Vec<Trouble>,
+    /// Whether its nodes have vanished together, and may be running beyond a network partition.
+    #[serde(skip)]
+    pub may_be_partition: bool,
 }
 
 impl Trouble {
-    fn of_nodes(kind: Kind, nodes: Vec<String>, text: String) -> Self {
-        let (topic, channel, message_id) = Default::default();
+    /// A trouble of `nodes`, with the usual advice of its kind.
+    pub fn of_nodes(kind: Kind, nodes: Vec<String>, text: String) -> Self {
         let advice = match &nodes[..] {
             [node, ..] => kind.advice().replace("NODE", node),
             [] => kind.advice().to_owned(),
         };
-        let level = kind.level();
-        Self { level, kind, text, advice, nodes, topic, channel, messages: 0, message_id }
+        Self {
+            level: kind.level(),
+            kind,
+            text,
+            advice,
+            nodes,
+            topic: String::new(),
+            channel: String::new(),
+            messages: 0,
+            message_id: String::new(),
+            caused_by: None,
+            details: Vec::new(),
+            may_be_partition: false,
+        }
+    }
+
+    /// One trouble in place of the `details`, which are of one kind. There is at least one.
+    fn of_several(mut details: Vec<Self>, text: String, advice: &str) -> Self {
+        let nodes = details.iter().flat_map(|it| it.nodes.clone()).collect();
+        let messages = details.iter().map(|it| it.messages).sum();
+        let trouble = Self::of_nodes(details[0].kind, nodes, text);
+        details.sort_by_key(|it| Reverse(it.messages));
+        Self { advice: advice.to_owned(), messages, details, ..trouble }
+    }
+
+    /// Its details, or else itself. Metrics count these.
+    pub fn parts(&self) -> &[Self] {
+        if self.details.is_empty() { std::slice::from_ref(self) } else { &self.details }
     }
 
     /// Whether it concerns a topic or any of its channels; with `channel`, that one.
@@ -115,23 +172,37 @@ impl Health {
         troubles.extend(balance::judge(heard));
         troubles.extend(queues::judge(heard, clock));
         troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));
+        causes::assign(&mut troubles);
         advice::put_network_first(&mut troubles, &nodes);
         let is_well = troubles.iter().all(|it| it.level == Level::Notice);
         let stopped = Vec::from_iter(stops.with_messages(heard).cloned());
+        let missing = MissingNodes::of(heard);
         Self {
             is_well,
-            survives: protection::summary(heard, &nodes, &stopped),
+            survives: protection::summary(heard, &nodes, &stopped, &missing),
             troubles,
             nodes,
             homes: homes::list(heard),
             stopped,
-            missing: MissingNodes::of(heard),
+            missing,
         }
     }
 
     /// Whether a network partition is among the troubles.
     pub fn is_partitioned(&self) -> bool {
         self.troubles.iter().any(|it| it.kind == Kind::Split)
+    }
+
+    /// The addresses of members at which a node answers that is no member. Its queues must not be
+    /// counted, since it may belong to another cluster.
+    pub fn foreign_addresses(&self) -> BTreeSet<&str> {
+        let lost = self.nodes.iter().filter(|it| it.reason == NoReport::ADDRESS_TAKEN);
+        let mut addresses = BTreeSet::from_iter(lost.map(|it| it.row.address.as_str()));
+        // A new member may have replaced the old one.
+        for node in self.nodes.iter().filter(|it| it.uptime.is_some()) {
+            addresses.remove(node.row.address.as_str());
+        }
+        addresses
     }
 
     /// The member with this name.

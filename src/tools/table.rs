@@ -23,11 +23,13 @@ pub fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> String {
     let width = |column: usize| {
         rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max()
     };
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let widths = Vec::from_iter((0..columns).map(|column| width(column).unwrap_or(0)));
     let mut text = String::new();
     for row in &rows {
         let mut line = String::new();
         for (column, cell) in row.iter().enumerate() {
-            let width = width(column).unwrap_or(0);
+            let width = widths[column];
             let is_remark = rows[0].get(column).is_none_or(|head| head == BODY);
             if is_remark && line.chars().count() + cell.chars().count() > LINE_CHARS_MAX {
                 line = format!("{}\n{}", line.trim_end(), wrapped(cell, &row[0]));

@@ -45,14 +45,16 @@ def answers(browser):
     return {cells[at]: (cells[at + 2], cells[at + 3]) for at in range(0, len(cells), 4)}
 
 
-def check_buttons(browser, node, other_side):
-    """No page offers to forget anything, and each button that drops messages names the other side."""
+def check_buttons(browser, node, other_side, problem):
+    """Each page begins with one error, which has no button. Each button that drops messages names the other side."""
     dropping = 0
     for path in ["", "/lookup", "/nodes", f"/nodes/{other_side[0].http}", "/topics/invoices", "/topics/invoices/print",
                  "/topics/orders", "/topics/orders/billing"]:
         browser.open(node, path)
-        browser.shows("A network partition has split the cluster")
-        assert "forget" not in browser.run("return document.body.textContent").lower(), path
+        browser.shows(problem)
+        assert browser.all(".health .level") == ["Error"] and not browser.all(".health .remedy"), path
+        if "partition" in problem:
+            assert "forget" not in browser.run("return document.body.textContent").lower(), path
         for action, text in browser.run(FORMS):
             if action in ("delete", "empty"):
                 dropping += 1
@@ -81,7 +83,7 @@ def test_a_page_that_reaches_both_sides_shows_both_answers(four, browser):
     browser.open(left[0], "/topics/invoices")
     expected = ["no node", "no node", right[1].http, right[1].http]
     browser.wait(lambda: [found for found, _ in answers(browser).values()] == expected, "finds it on the other side")
-    check_buttons(browser, left[0], right)
+    check_buttons(browser, left[0], right, "A network partition has split the cluster")
 
 
 def test_a_page_that_reaches_one_side_admits_it(four, browser):
@@ -92,7 +94,7 @@ def test_a_page_that_reaches_one_side_admits_it(four, browser):
         browser.shows(f"These statistics leave out {names(other)}, which are down or unreachable.", "(no answer)")
         assert answers(browser)[side[0].http][0] == names(side)
         assert answers(browser)[other[0].http][0] == "(no answer)"
-        check_buttons(browser, side[0], other)
+        check_buttons(browser, side[0], other, f"2 nodes are down or unreachable: {names(other)}.")
 
     browser.open(left[0], "/topics/invoices")
     machines.heal(chain="halves")

@@ -125,7 +125,9 @@ def test_the_first_page_names_each_cause_and_leads_to_it(site, browser):
     assert browser.run("return document.querySelector('.figures').getBoundingClientRect().bottom") < PHONE[1]
     assert "The oldest is from" not in browser.text() or "The oldest is from" in lines[0], "troubles fold"
     browser.look()
-    links = browser.all(".health .what > a")
+    if site.trouble == "cut":
+        browser.run("document.querySelector('.health .folded').open = true")
+    links = browser.all(".health .what > a, .health .folded a")
     browser.press(*(link for link in links if link.endswith("where no consumer is connected.")))
     browser.shows("No consumers")
     assert browser.heading() == "audit"

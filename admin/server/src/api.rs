@@ -119,7 +119,7 @@ impl Admin {
     ) -> Result<Answers<Option<TopicSums>>, Failure> {
         let hosts = self.upstreams.hosts_of(name, timeout).await?;
         let which = format!("&include_clients=false&topic={}", escaped(name));
-        let stats = self.upstreams.stats(&hosts.value, &which, timeout).await?;
+        let stats = self.stats(&hosts.value, &which, timeout).await?;
         let sums = stats.map(|stats| sums::topic(name, &stats, wall_ns()));
         Ok(sums.after(hosts.missing))
     }
@@ -133,7 +133,7 @@ impl Admin {
     ) -> Result<Answers<Option<sums::ChannelSums>>, Failure> {
         let hosts = self.upstreams.hosts_of(topic, timeout).await?;
         let which = format!("&topic={}&channel={}", escaped(topic), escaped(name));
-        let stats = self.upstreams.stats(&hosts.value, &which, timeout).await?;
+        let stats = self.stats(&hosts.value, &which, timeout).await?;
         let sums = stats.map(|stats| sums::channel(topic, name, &stats, wall_ns()));
         Ok(sums.after(hosts.missing))
     }
@@ -217,7 +217,7 @@ pub(super) async fn node(OnBehalf(admin): OnBehalf, Path(address): Path<String>)
         return Err(ApiError::not_found("NODE_NOT_FOUND").into());
     };
     let host = Host { node: address.clone(), hostname: row.producer.hostname.clone() };
-    let stats = admin.upstreams.stats(&[host], "", Timeout::Full).await?;
+    let stats = admin.stats(&[host], "", Timeout::Full).await?;
     let topics: Vec<TopicSums> =
         stats.value.iter().flat_map(|host| sums::node(host, wall_ns())).collect();
     let channels = topics.iter().flat_map(|topic| &topic.channels);
@@ -278,7 +278,7 @@ async fn judged(admin: &Admin, if_unwell: StatusCode) -> Answer {
 pub(super) async fn counter(OnBehalf(admin): OnBehalf) -> Answer {
     let nodes = admin.naming_missing(admin.upstreams.nodes(Timeout::Full)).await?;
     let hosts = hosts(&nodes.value);
-    let stats = admin.upstreams.stats(&hosts, "&include_clients=false", Timeout::Full).await?;
+    let stats = admin.stats(&hosts, "&include_clients=false", Timeout::Full).await?;
     let stats = stats.map(|stats| sums::counter(&stats)).after(nodes.missing);
     Ok(with_warning(BTreeMap::from([("stats", stats.value)]), &stats.missing))
 }

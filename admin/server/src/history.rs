@@ -80,7 +80,7 @@ impl Admin {
     }
 
     /// Boxed, because this poll is made inside another one.
-    fn poll_of_nodes(&self) -> Pin<Box<dyn Future<Output = Poll> + Send + '_>> {
+    pub(super) fn poll_of_nodes(&self) -> Pin<Box<dyn Future<Output = Poll> + Send + '_>> {
         Box::pin(self.polls.at(&Subject::Nodes, self))
     }
 }

@@ -19,6 +19,7 @@ mod changes;
 pub mod config_route;
 mod failure;
 mod flags;
+mod foreign;
 mod forms;
 mod graphite;
 mod history;

@@ -13,7 +13,7 @@ use grapevine_admin::sums::{
 use grapevine_clock::wall_ns;
 use grapevine_http::ApiError;
 use grapevine_protocol::documents::StatsTotals;
-use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::fan_out::{Timeout, spread};
 use grapevine_remote::lookups;
 use grapevine_remote::servers::{Unanswered, escaped};
 use grapevine_remote::survey::{self, TOPICS_MAX, topics_of_others};
@@ -29,6 +29,12 @@ const QUEUES_MAX: usize = 30_000;
 
 /// Maximum number of draining nodes that are asked how many messages they have left.
 const DRAINING_MAX: usize = 8;
+
+/// Maximum number of members whose lookups of a topic are compared. Each answer may list all nodes.
+const LOOKUPS_MAX: usize = 32;
+
+/// Maximum number of nodes that are asked which members they see. Each answer lists all.
+const VIEWS_MAX: usize = 100;
 
 /// Leaves out consumers, which would be most of the answer.
 const NO_CLIENTS: &str = "&include_clients=false";
@@ -129,7 +135,9 @@ impl Subject {
             Self::Cluster => Ok(Found::plain(admin.cluster().await?.map(Content::Cluster))),
             Self::Replicas => {
                 let nodes = admin.upstreams.nodes(Timeout::Page).await?;
-                let answers = admin.upstreams.replicas(&nodes.value).await.after(nodes.missing);
+                let (answers, foreign) =
+                    tokio::join!(admin.upstreams.replicas(&nodes.value), admin.foreign_addresses());
+                let answers = answers.without(&foreign, |(node, _)| node).after(nodes.missing);
                 let content = answers.map(|found| Content::Replicas(sums::replicas(&found)));
                 Ok(Found::plain(content))
             }
@@ -195,7 +203,7 @@ impl Admin {
                 true => NO_CLIENTS.to_owned(),
                 false => format!("{NO_CLIENTS}&topics={}", escaped(&found.join(","))),
             };
-            answers = upstreams.stats(&hosts(&nodes.value), &which, Timeout::Page).await?;
+            answers = self.stats(&hosts(&nodes.value), &which, Timeout::Page).await?;
             list.totals = Some(totals(&answers.value));
             stats = Some(answers.value.as_slice());
         }
@@ -231,7 +239,13 @@ impl Admin {
     }
 
     async fn lookup_answers(&self, topic: &str) -> LookupAnswers {
-        let members = self.upstreams.members(Timeout::Page).await;
+        let mut members = self.upstreams.members(Timeout::Page).await;
+        if members.len() > LOOKUPS_MAX {
+            // A member that is down here may run beyond a partition, and have another answer.
+            let (down, up): (Vec<_>, Vec<_>) = members.into_iter().partition(|it| it.is_down());
+            members = spread(down, LOOKUPS_MAX / 2);
+            members.extend(spread(up, LOOKUPS_MAX - members.len()));
+        }
         let servers = &self.upstreams.servers;
         lookups::compare(servers, &members, topic, LookupAnswers::default(), Timeout::Page).await
     }
@@ -260,7 +274,7 @@ impl Admin {
         let Ok(nodes) = self.upstreams.nodes(Timeout::Page).await else { return Vec::new() };
         // No channel can have this name, so the answers have no consumers.
         let which = format!("&topic={}&channel=%21", escaped(topic));
-        let stats = self.upstreams.stats(&hosts(&nodes.value), &which, Timeout::Brief).await;
+        let stats = self.stats(&hosts(&nodes.value), &which, Timeout::Brief).await;
         stats.map(|stats| sums::publishers(&stats.value, wall_ns())).unwrap_or_default()
     }
 
@@ -275,7 +289,8 @@ impl Admin {
 
     /// The rates and settings of a channel, or with an empty name of its topic.
     pub(super) async fn queue(&self, topic: &str, channel: &str) -> Option<Queue> {
-        let hosts = self.upstreams.hosts_of_letters(topic, channel).await.ok()?.value;
+        let hosts = self.upstreams.hosts_of_letters(topic, channel).await.ok()?;
+        let hosts = hosts.without(&self.foreign_addresses().await, |host| host).value;
         let selection = Selection::One { topic: topic.to_owned(), channel: channel.to_owned() };
         let queues = self.upstreams.queues(&hosts, &selection).await;
         channel_rows(queues.iter(), &SortOrder::Default).pop().map(|row| row.queue)
@@ -286,7 +301,9 @@ impl Admin {
             self.upstreams.nodes(Timeout::Page).await?.map(|rows| survey::all_nodes(rows, &[]));
         let count = QUEUES_MAX / nodes.value.len().max(1);
         let selection = Selection::List { search: search.to_owned(), sort: sort.clone(), count };
-        self.upstreams.survey(&mut nodes.value, &selection).await;
+        let surveying = self.upstreams.survey(&mut nodes.value, &selection);
+        let ((), foreign) = tokio::join!(surveying, self.foreign_addresses());
+        let mut nodes = nodes.without(&foreign, |one| &one.row.address);
         let silent = nodes.value.iter().filter_map(|one| {
             let reason = one.answer.as_ref()?.as_ref().err()?.reason.clone();
             Some(Unanswered { address: one.row.address.clone(), reason, status: None })
@@ -326,7 +343,11 @@ impl Admin {
         }
         let host = Host { node: address.to_owned(), hostname: row.producer.hostname.clone() };
         let mut missing = nodes.missing;
-        let own = match self.upstreams.stats(&[host], NO_CLIENTS, Timeout::Brief).await {
+        let own = match self.stats(&[host], NO_CLIENTS, Timeout::Brief).await {
+            Ok(stats) if stats.value.is_empty() => {
+                missing.extend(stats.missing);
+                None
+            }
             Ok(stats) => {
                 let topics = stats.value.iter().flat_map(|host| sums::node(host, wall_ns()));
                 Some((topics.collect(), totals(&stats.value)))
@@ -345,7 +366,10 @@ impl Admin {
     /// The cluster, as the page and the API show it.
     pub(super) async fn cluster(&self) -> Result<Answers<Cluster>, Failure> {
         let nodes = self.upstreams.nodes(Timeout::Page).await?;
-        let answers = self.upstreams.views(&nodes.value).await.after(nodes.missing);
+        let asked = spread(nodes.value, VIEWS_MAX);
+        let answers = self.upstreams.views(&asked);
+        let (answers, foreign) = tokio::join!(answers, self.foreign_addresses());
+        let answers = answers.without(&foreign, |(node, _)| node).after(nodes.missing);
         let views: Vec<_> = answers.value.into_iter().map(|(_, view)| view).collect();
         let mut cluster = sums::cluster(&views, wall_ns());
         let behind = sums::behind(&cluster.members);
@@ -370,7 +394,7 @@ impl Admin {
             return Ok(Found::plain(content));
         }
         let which = format!("{NO_CLIENTS}&topics=");
-        let stats = self.upstreams.stats(&hosts(&nodes.value), &which, Timeout::Page).await?;
+        let stats = self.stats(&hosts(&nodes.value), &which, Timeout::Page).await?;
         let answered: Vec<String> = stats.value.iter().map(|host| host.node.clone()).collect();
         let totals = Some(totals(&stats.value));
         let content = stats.map(|_| Content::Counter { totals, nodes: count });

@@ -292,10 +292,8 @@ impl Upstreams {
         let path = format!("/stats?format=json&include_mem=false{which}");
         let nodes: Vec<String> = hosts.iter().map(|host| host.node.clone()).collect();
         let answers = self.servers.get_all::<StatsDocument>(&nodes, &path, timeout).await;
-        let name = |node: &str| {
-            let host = hosts.iter().find(|host| host.node == node);
-            host.map(|host| host.hostname.clone()).unwrap_or_default()
-        };
+        let names = BTreeMap::from_iter(hosts.iter().map(|host| (&*host.node, &host.hostname)));
+        let name = |node: &str| names.get(node).copied().cloned().unwrap_or_default();
         Ok(heard("nsqd", answers)?.map(|answers| {
             let stats = answers.into_iter();
             let stats = stats.map(|(node, stats)| HostStats::new(node.clone(), name(&node), stats));
@@ -413,10 +411,11 @@ const fn certain<T>(value: T) -> Answers<T> {
 
 /// The nodes that lookups name, each once.
 fn producers_of(answers: impl IntoIterator<Item = LookupDocument>) -> Vec<Host> {
-    let mut hosts: Vec<Host> = Vec::new();
+    let mut hosts = Vec::new();
+    let mut known = BTreeSet::new();
     for producer in answers.into_iter().flat_map(|found| found.producers) {
         let host = Host { node: producer.http_address(), hostname: producer.hostname };
-        if !hosts.contains(&host) {
+        if known.insert(host.node.clone()) {
             hosts.push(host);
         }
     }

@@ -16,8 +16,19 @@ pub(super) fn put_network_first(troubles: &mut [Trouble], nodes: &[NodeHealth]) 
     for trouble in troubles {
         if is_partitioned && trouble.kind.may_follow_from_partition() {
             IN_PARTITION.clone_into(&mut trouble.advice);
-        } else if may_be_partitioned && matches!(trouble.kind, Kind::TooFewNodes | Kind::Alone) {
+        } else if may_be_partitioned && trouble.is_risky_in_partition() {
             trouble.advice = format!("{MAY_BE_PARTITION} {}", trouble.advice);
+        }
+    }
+}
+
+impl Trouble {
+    /// Whether its advice may do harm if the nodes that are down are only cut off.
+    const fn is_risky_in_partition(&self) -> bool {
+        match self.kind {
+            Kind::TooFewNodes | Kind::Alone => true,
+            Kind::NoConsumer | Kind::NoChannel => self.caused_by.is_some(),
+            _ => false,
         }
     }
 }

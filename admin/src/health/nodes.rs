@@ -4,21 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::silent::{self, Circumstances, SilentNode};
 use super::stops::Stops;
-use super::{Backlog, Denial, Disk, Kind, Level, Report, Resources, Trouble};
-use crate::sums::NodeRow;
-use crate::words::{
-    Clock, bracketed, counted, counted_are, counted_have, lasted, listed, sentence,
+use super::{
+    Backlog, Denial, Disk, Kind, KnownBacklog, Level, Report, Resources, Trouble, few_names,
+    most_named,
 };
+use crate::sums::NodeRow;
+use crate::words::{Clock, bracketed, lasted, sentence};
 
 /// Seconds by which a clock must differ from the others.
 const CLOCK_OFF_MIN: u64 = 2;
 
-/// Members that go silent within so many seconds have a common cause.
-const TOGETHER_MAX: u64 = 15;
-
-/// Most nodes that a list in a sentence names.
-const NODES_MAX: usize = 5;
+/// Most groups of a network partition that a sentence lists.
+const SIDES_MAX: usize = 3;
 
 /// What is known of one member, or of an nsqd that only registers.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +43,11 @@ pub struct NoReport {
     pub reason: String,
     /// Whether its machine has answered at all. Then the network is not the cause.
     pub is_reached: bool,
+}
+
+impl NoReport {
+    /// The reason if the answer has come from a node with another id.
+    pub const ADDRESS_TAKEN: &str = "another node has its address";
 }
 
 impl SurveyedNode {
@@ -135,8 +139,8 @@ pub struct NodeHealth {
     /// Seconds since its start; `None` without a report.
     pub uptime: Option<u64>,
     /// Its messages. Without a report, what it has last told another node, less the messages that
-    /// have failed over since.
-    pub backlog: Option<Backlog>,
+    /// have failed over since. `None`: unknown.
+    pub backlog: Option<KnownBacklog>,
     /// The disk space for its messages.
     pub disk: Option<Disk>,
     /// What its process uses.
@@ -151,21 +155,16 @@ impl NodeHealth {
         backlog.unfinished.saturating_sub(backlog.only_here)
     }
 
+    /// Whether it may have messages, and has not said how many it has now.
+    pub fn is_uncounted(&self) -> bool {
+        self.state != NodeState::Lookup && self.backlog.is_none_or(|it| it.age_seconds.is_some())
+    }
+
     /// What an operator should know before this node, which is down, is forgotten.
     pub fn cost_of_forgetting(&self) -> String {
-        let Some(Backlog { only_here, .. }) = self.backlog else {
-            return "It is not known whether it had messages without a replica".to_owned();
-        };
-        let alone = format!("{} stored only on its disk", counted_are(only_here, "message"));
-        let in_doubt = format!(
-            "The replicas of {} may all be on nodes that are not running, so keep its disk",
-            counted(self.messages_in_doubt(), "message")
-        );
-        match (only_here, self.messages_in_doubt()) {
-            (0, 0) => "It had no messages without a replica".to_owned(),
-            (0, _) => in_doubt,
-            (_, 0) => alone,
-            (_, _) => format!("{alone}. {in_doubt}"),
+        match self.backlog {
+            Some(backlog) => backlog.cost_of_loss(self.messages_in_doubt()),
+            None => "It is not known whether it had messages without a replica".to_owned(),
         }
     }
 }
@@ -179,7 +178,7 @@ fn name<S: serde::Serializer>(row: &NodeRow, to: S) -> Result<S::Ok, S::Error> {
 struct IndirectReports<'a> {
     /// For how many seconds a member is down.
     down: BTreeMap<&'a str, Option<u64>>,
-    /// Its newest backlog, with the age of that word.
+    /// Its newest backlog, with the age of that report in milliseconds.
     backlogs: BTreeMap<&'a str, (u64, Backlog)>,
 }
 
@@ -221,32 +220,29 @@ pub(super) fn judge(
     let mut heard = Vec::from_iter(heard);
     heard.sort_by_key(|it| &it.row.address);
     let sides = sides(&heard);
-    let is_cut_off = |one: &SurveyedNode| sides.iter().skip(1).flatten().any(|it| it.id == one.id);
-    let nodes = heard.iter().map(|one| node(one, &reports, stops, is_cut_off(one), clock));
+    let cut_off = BTreeSet::from_iter(sides.iter().skip(1).flatten().map(|it| &it.id));
+    let nodes =
+        heard.iter().map(|one| node(one, &reports, stops, cut_off.contains(&one.id), clock));
     let mut nodes = Vec::from_iter(nodes);
     let mut troubles = own_troubles(&heard);
     troubles.extend(wrong_clocks(&heard));
-    if sides.len() > 1 {
+    // Only nodes that answer prove a partition. Silent ones may as well be gone.
+    let is_partitioned = sides.len() > 1;
+    if is_partitioned {
         let since = reports.since(sides.iter().flatten().map(|it| &it.id), clock);
-        troubles.push(split(&sides, &since, ""));
+        troubles.push(split(&sides, &since));
     }
-    let absent = heard.iter().copied().zip(&nodes);
+    let absent = heard.iter().zip(&nodes);
     let absent = absent.filter(|(_, it)| matches!(it.state, NodeState::Down | NodeState::NoAnswer));
+    let absent = Vec::from_iter(absent.map(|(one, node)| SilentNode {
+        node,
+        may_be_cut_off: one.may_be_cut_off(),
+        is_lookup: one.answer.is_none() && !one.is_unknown,
+        down_for: reports.down_for(&one.id),
+    }));
     let has_failed_alone = missing_nodes(&heard) == 1;
-    for (one, node) in absent.clone() {
-        troubles.push(absence(one, node, &reports, has_failed_alone, clock));
-    }
-    let silent = absent.filter(|(one, _)| one.may_be_cut_off());
-    let silent = silent.filter_map(|(one, _)| Some((one, reports.down_for(&one.id)?)));
-    let latest = silent.clone().map(|(_, seconds)| seconds).min().unwrap_or(0);
-    let beyond = silent.filter(|(_, seconds)| *seconds <= latest + TOGETHER_MAX);
-    let beyond = Vec::from_iter(beyond.map(|(one, _)| one));
-    if let ([here], [_, _, ..]) = (&sides[..], &beyond[..]) {
-        let since = reports.since(beyond.iter().map(|it| &it.id), clock);
-        let why = " The second group stopped answering all at once, so the network is the \
-            probable cause.";
-        troubles.push(split(&[here.clone(), beyond], &since, why));
-    }
+    let circumstances = Circumstances { has_failed_alone, is_partitioned, clock };
+    troubles.extend(silent::judge(&absent, &circumstances));
     if has_failed_alone {
         leave_out_failed_over(&mut nodes);
     }
@@ -306,7 +302,15 @@ fn node(
         None if state == NodeState::Lookup => "It stores no messages.".to_owned(),
         None => Vec::from_iter(said.map(|it| sentence(&it.text))).join(" "),
     };
-    let reported = || reports.backlogs.get(&*one.id).map(|(_, backlog)| *backlog);
+    let backlog = match report {
+        // It has not counted the topics that it still has to load.
+        Some(it) if it.says(Kind::Starting) => None,
+        Some(it) => Some(KnownBacklog::new(it.backlog, None)),
+        None => reports
+            .backlogs
+            .get(&*one.id)
+            .map(|(milliseconds, last)| KnownBacklog::new(*last, Some(milliseconds / 1_000))),
+    };
     let uptime = |it: &Report| (clock.seconds() + one.ahead).saturating_sub(it.start_time).max(0);
     NodeHealth {
         row: one.row.clone(),
@@ -315,7 +319,7 @@ fn node(
         reason,
         is_draining: report.is_some_and(|it| it.says(Kind::Draining)),
         uptime: report.map(|it| uptime(it).unsigned_abs()),
-        backlog: report.map(|it| it.backlog).or_else(reported),
+        backlog,
         disk: report.and_then(|it| it.disk),
         resources: report.and_then(|it| it.resources),
     }
@@ -330,7 +334,7 @@ fn own_troubles(heard: &[&SurveyedNode]) -> Vec<Trouble> {
         }
     }
     let troubles = said.into_iter().map(|((kind, text), nodes)| {
-        let text = format!("{}: {}", listed(&nodes, NODES_MAX), sentence(text));
+        let text = format!("{}: {}", few_names(&nodes), sentence(text));
         Trouble::of_nodes(kind, nodes, text)
     });
     troubles.collect()
@@ -351,55 +355,20 @@ fn sides<'a>(heard: &[&'a SurveyedNode]) -> Vec<Vec<&'a SurveyedNode>> {
     sides
 }
 
-fn split(sides: &[Vec<&SurveyedNode>], since: &str, why: &str) -> Trouble {
+fn split(sides: &[Vec<&SurveyedNode>], since: &str) -> Trouble {
     let names =
         |side: &Vec<&SurveyedNode>| Vec::from_iter(side.iter().map(|it| it.row.address.clone()));
-    let lists = sides.iter().take(NODES_MAX).map(|side| bracketed(&names(side), NODES_MAX));
+    let lists = sides.iter().map(|side| bracketed(&names(side), most_named(side.len())));
+    let mut lists = Vec::from_iter(lists.take(SIDES_MAX));
+    if sides.len() > SIDES_MAX {
+        lists.push(format!("{} more", sides.len() - SIDES_MAX));
+    }
     let text = format!(
-        "A network partition has split the cluster into {} groups{since}: {}.{why}",
+        "A network partition has split the cluster into {} groups{since}: {}.",
         sides.len(),
-        Vec::from_iter(lists).join(" and ")
+        lists.join(" and ")
     );
     Trouble::of_nodes(Kind::Split, sides.iter().skip(1).flat_map(names).collect(), text)
-}
-
-/// The trouble of a member without a report, with what that costs.
-fn absence(
-    one: &SurveyedNode,
-    node: &NodeHealth,
-    reports: &IndirectReports<'_>,
-    has_failed_alone: bool,
-    clock: &Clock,
-) -> Trouble {
-    let name = &one.row.address;
-    if let Some(denial) = Denial::of(&node.reason).filter(|_| node.state != NodeState::Down) {
-        let text = format!("{name} is running, but cannot be queried ({}).", node.reason);
-        let trouble = Trouble::of_nodes(Kind::NoAnswer, vec![name.clone()], text);
-        return Trouble { advice: denial.advice().to_owned(), ..trouble };
-    }
-    let since = reports.since([&one.id].into_iter(), clock);
-    let is = if since.is_empty() { "is" } else { "has been" };
-    let (kind, what) = match (node.state, one.may_be_cut_off()) {
-        (NodeState::Down, false) => (Kind::Down, format!("{is} down{since}")),
-        (NodeState::Down, true) => (Kind::Down, format!("{is} down or unreachable{since}")),
-        (_, true) => (Kind::NoAnswer, format!("hangs or is unreachable ({})", node.reason)),
-        (_, false) => (Kind::NoAnswer, format!("does not answer ({})", node.reason)),
-    };
-    let Backlog { unfinished, only_here } = node.backlog.unwrap_or_default();
-    let mut text = format!("{name} {what}.");
-    if only_here > 0 {
-        let messages = counted_are(only_here, "message");
-        text += &format!(" {messages} stored only there, and cannot be delivered meanwhile.");
-    }
-    if unfinished > only_here {
-        let which = if only_here > 0 { "Its other" } else { "Its" };
-        let messages = counted_have(unfinished - only_here, "message");
-        text += &format!(" {which} {messages} replicas on other nodes.");
-        if !has_failed_alone {
-            text += " But those nodes may be down too, so keep its disk.";
-        }
-    }
-    Trouble { messages: only_here, ..Trouble::of_nodes(kind, vec![name.clone()], text) }
 }
 
 /// Nodes whose clocks differ from the median. Of two, the one nearer to the asker is right.

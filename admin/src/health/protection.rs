@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, NodeHealth, Report, Stop, SurveyedNode, Trouble};
+use super::{Cause, Kind, MissingNodes, NodeHealth, Report, Stop, SurveyedNode, Trouble};
 use crate::words::{counted_are, listed};
 
 /// Most nodes that a sentence names for one value.
@@ -40,17 +40,23 @@ impl Report {
 }
 
 /// A sentence about the messages of all nodes, also of those that are down or stopped.
-fn stored_messages(nodes: &[NodeHealth], stopped: &[Stop]) -> String {
+fn stored_messages(nodes: &[NodeHealth], stopped: &[Stop], missing: &MissingNodes) -> String {
     if nodes.iter().any(|node| node.messages_in_doubt() > 0) {
         return "Some messages may be stored only on nodes that are not running.".to_owned();
     }
-    let backlogs = nodes.iter().filter_map(|node| node.backlog);
+    // An old report is no fact. The trouble of its node has it, with its age.
+    let backlogs = nodes.iter().filter(|node| !node.is_uncounted()).filter_map(|node| node.backlog);
+    let has_uncounted = nodes.iter().any(NodeHealth::is_uncounted)
+        || missing.nodes().iter().any(|node| node.cause() == Cause::Down);
+    let unknown = "The messages of the nodes that do not answer are not known.";
     let at_stopped_nodes: u64 = stopped.iter().map(|stop| stop.only_here).sum();
     let only_here = at_stopped_nodes + backlogs.clone().map(|it| it.only_here).sum::<u64>();
     if only_here > 0 {
-        format!("{} stored on only one node.", counted_are(only_here, "unfinished message"))
-    } else if nodes.iter().any(|node| !node.state.is_well() && node.backlog.is_none()) {
-        "The messages of the nodes that do not answer are not known.".to_owned()
+        let messages = counted_are(only_here, "unfinished message");
+        let alone = format!("{messages} stored on only one node.");
+        if has_uncounted { format!("{alone} {unknown}") } else { alone }
+    } else if has_uncounted {
+        unknown.to_owned()
     } else if backlogs.map(|it| it.unfinished).sum::<u64>() > 0 {
         "Every unfinished message is stored on at least two nodes.".to_owned()
     } else {
@@ -60,7 +66,12 @@ fn stored_messages(nodes: &[NodeHealth], stopped: &[Stop]) -> String {
 
 /// One line that says what new messages survive, and how many stored ones have no replica. It is
 /// empty if no node says how it protects them.
-pub(super) fn summary(heard: &[SurveyedNode], nodes: &[NodeHealth], stopped: &[Stop]) -> String {
+pub(super) fn summary(
+    heard: &[SurveyedNode],
+    nodes: &[NodeHealth],
+    stopped: &[Stop],
+    missing: &MissingNodes,
+) -> String {
     let reports = Vec::from_iter(heard.iter().filter_map(SurveyedNode::report));
     if reports.iter().all(|report| report.protection.is_none()) {
         return String::new();
@@ -84,7 +95,7 @@ pub(super) fn summary(heard: &[SurveyedNode], nodes: &[NodeHealth], stopped: &[S
     let is_mixed =
         !is_replicated && heard.len() > 1 && reports.iter().any(|it| it.replicates_any());
     let which = if is_mixed { "Messages without replicas" } else { "New messages" };
-    let stored = stored_messages(nodes, stopped);
+    let stored = stored_messages(nodes, stopped, missing);
     let refuses = |report: &&Report| report.troubles.iter().any(|it| it.kind == Kind::TooFewNodes);
     if is_replicated && reports.iter().all(refuses) {
         return format!("New messages are refused until more nodes can store them. {stored}");

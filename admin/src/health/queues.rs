@@ -165,12 +165,13 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
             nodes.extend(more_nodes);
         }
     }
+    let consumers = Consumers::of(heard);
     let troubles = found.into_iter().map(|((topic, channel, kind), (sum, mut nodes))| {
         let sum = Queue { topic: topic.clone(), channel: channel.clone(), ..sum };
         nodes.sort_unstable();
         let mut text = format!("{}: {}", sum.name(), sentences(kind, &sum, &nodes, clock));
         if kind == Kind::NoConsumer {
-            text += &consumers_elsewhere(heard, &sum.name()).unwrap_or_default();
+            text += &consumers.elsewhere(&sum.name()).unwrap_or_default();
         }
         let messages = sum.waiting + sum.dead;
         let blocking = sum.blocking.first().map(|it| &it.id);
@@ -195,20 +196,36 @@ fn advice(kind: Kind, sum: &Queue, message_id: &str) -> String {
     kind.advice().replace("ID", message_id).replace("QUEUE", &name)
 }
 
-/// What is added about a channel without consumers, if it has some at other nodes. Stock
-/// clients look for new nodes once a minute, and a gateway follows them at once.
-fn consumers_elsewhere(heard: &[SurveyedNode], name: &String) -> Option<String> {
-    let reported = heard.iter().filter_map(|one| Some((&one.row.address, one.report()?)));
-    let consumed = reported.clone().filter(|(_, report)| report.consumed.contains(name));
-    let mut nodes = Vec::from_iter(consumed.map(|(address, _)| address.clone()));
-    nodes.sort_unstable();
-    let gateways = reported.map(|(_, report)| &report.gateway).filter(|it| !it.is_empty());
-    let remedy = match gateways.min() {
-        Some(gateway) => format!("Give them the gateway {gateway} as their lookup address"),
-        None => "Start the nodes with -gateway, and let consumers use that for lookups".to_owned(),
-    };
-    let only = listed(&nodes, NODES_MAX);
-    (!nodes.is_empty()).then(|| format!(" Its consumers are connected only to {only}. {remedy}."))
+/// Where consumers are connected, and where they could look for all nodes.
+struct Consumers<'a> {
+    /// The nodes with consumers, by `topic/channel`.
+    nodes: BTreeMap<&'a str, BTreeSet<&'a String>>,
+    gateway: Option<&'a String>,
+}
+
+impl<'a> Consumers<'a> {
+    fn of(heard: &'a [SurveyedNode]) -> Self {
+        let reported = heard.iter().filter_map(|one| Some((&one.row.address, one.report()?)));
+        let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
+        for (address, report) in reported.clone() {
+            for name in &report.consumed {
+                nodes.entry(name.as_str()).or_default().insert(address);
+            }
+        }
+        let gateways = reported.map(|(_, report)| &report.gateway).filter(|it| !it.is_empty());
+        Self { nodes, gateway: gateways.min() }
+    }
+
+    /// What is added about a channel without consumers, if it has some at other nodes. Stock
+    /// clients look for new nodes once a minute, and a gateway follows them at once.
+    fn elsewhere(&self, name: &str) -> Option<String> {
+        let only = listed(self.nodes.get(name)?.iter().copied(), NODES_MAX);
+        let remedy = match self.gateway {
+            Some(gateway) => format!("Give them the gateway {gateway} as their lookup address"),
+            None => "Start the nodes with -gateway, and let consumers use that for lookups".into(),
+        };
+        Some(format!(" Its consumers are connected only to {only}. {remedy}."))
+    }
 }
 
 /// The sentences about a channel that waits for `max_rate` or `max_in_flight`.

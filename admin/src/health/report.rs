@@ -35,6 +35,8 @@ pub struct Report {
     pub absent: Vec<Absent>,
     /// The members that it regards as down.
     pub down: Vec<Down>,
+    /// A hash of what it knows of the members that are up. Nodes that agree have the same one.
+    pub members_hash: u64,
     /// The last backlogs of some other members.
     pub neighbours: Vec<ReportedBacklog>,
     /// The members that have just said that they load their topics.

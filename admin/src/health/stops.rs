@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, SurveyedNode, Trouble};
-use crate::words::{Clock, counted};
+use super::{Kind, SurveyedNode, Trouble, few_names};
+use crate::words::{Clock, count, counted};
 
 /// For so many seconds a stop is taken for a restart, whose usual effects are no trouble.
 pub const RESTART_SECONDS_MAX: u64 = 30;
+
+const SEVERAL_ADVICE: &str = "Start the nodes with their data. Nodes that do not return are \
+    forgotten after their forget_after, or at once with `grapevine members forget -down`.";
 
 /// What is known of the last stop of a node.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -60,10 +63,15 @@ impl<'a> Stops<'a> {
 
     /// Whether a node has just closed its ports, so that no answer is expected.
     pub(super) fn is_closed(&self, one: &SurveyedNode) -> bool {
-        self.by_node.values().any(|stop| {
-            let is_closed = matches!(stop.stage, StopStage::Closing | StopStage::Ended);
-            is_closed && stop.seconds < RESTART_SECONDS_MAX && is_of(stop, one)
-        })
+        let is_closed = |stop: &&Stop| {
+            matches!(stop.stage, StopStage::Closing | StopStage::Ended)
+                && stop.seconds < RESTART_SECONDS_MAX
+        };
+        match one.id.as_str() {
+            // A lookup of NSQ knows no ids.
+            "" => self.by_node.values().any(|it| it.name == one.row.address && is_closed(it)),
+            id => self.by_node.get(id).is_some_and(is_closed),
+        }
     }
 
     /// Whether a node that still answers has handed over, and waits only for running jobs.
@@ -78,7 +86,12 @@ impl<'a> Stops<'a> {
 
     /// The stops of nodes that are no members now.
     fn of_gone_nodes(&self, heard: &[SurveyedNode]) -> impl Iterator<Item = &'a Stop> {
-        self.unsettled().filter(move |stop| !heard.iter().any(|one| is_of(stop, one)))
+        // A lookup of NSQ knows no ids.
+        let present =
+            heard.iter().map(|it| if it.id.is_empty() { &it.row.address } else { &it.id });
+        let present = BTreeSet::from_iter(present);
+        self.unsettled()
+            .filter(move |it| !present.contains(&it.node) && !present.contains(&it.name))
     }
 
     /// The stops of nodes that are no members now, and have messages.
@@ -86,42 +99,61 @@ impl<'a> Stops<'a> {
         self.of_gone_nodes(heard).filter(|stop| stop.only_here > 0)
     }
 
-    /// A warning for each stopped node that has left no messages behind, but is expected back.
-    /// Without it, nobody would notice a machine that does not return from a reboot.
-    fn missing_nodes(&self, heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
+    /// The stopped nodes that have left no messages behind, but are expected back. Without a
+    /// warning, nobody would notice a machine that does not return from a reboot.
+    fn overdue(&self, heard: &[SurveyedNode]) -> Vec<&'a Stop> {
         let reports = heard.iter().filter_map(SurveyedNode::report);
         let expected = BTreeSet::from_iter(reports.flat_map(|it| &it.absent).map(|it| &it.node));
-
-        let mut troubles = Vec::new();
-        for Stop { node, name, seconds, only_here, .. } in self.of_gone_nodes(heard) {
-            if *only_here == 0 && *seconds >= RESTART_SECONDS_MAX && expected.contains(node) {
-                let text = format!(
-                    "{name} has been stopped since {}, so the cluster is missing a node.",
-                    clock.ago(*seconds)
-                );
-                troubles.push(Trouble::of_nodes(Kind::Missing, vec![name.clone()], text));
-            }
-        }
-        troubles
+        let is_overdue = |stop: &&Stop| {
+            stop.only_here == 0
+                && stop.seconds >= RESTART_SECONDS_MAX
+                && expected.contains(&stop.node)
+        };
+        self.of_gone_nodes(heard).filter(is_overdue).collect()
     }
 
-    /// A trouble for each stopped node that has messages, or is expected back.
+    /// The troubles of the stopped nodes that have messages or are expected back, one of each kind.
     pub(super) fn judge(&self, heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
-        let troubles = self.with_messages(heard).map(|stop| {
-            let Stop { name, seconds, only_here, .. } = stop;
-            let kind = if *seconds < RESTART_SECONDS_MAX { Kind::Restart } else { Kind::Stopped };
-            let text = format!(
-                "{name} has been stopped since {}. It has {} that no other node has.",
-                clock.ago(*seconds),
-                counted(*only_here, "message")
-            );
-            Trouble { messages: *only_here, ..Trouble::of_nodes(kind, vec![name.clone()], text) }
-        });
-        troubles.chain(self.missing_nodes(heard, clock)).collect()
+        let (restarting, stopped): (Vec<_>, Vec<_>) =
+            self.with_messages(heard).partition(|stop| stop.seconds < RESTART_SECONDS_MAX);
+        let troubles = [
+            of_group(Kind::Restart, restarting, clock),
+            of_group(Kind::Stopped, stopped, clock),
+            of_group(Kind::Missing, self.overdue(heard), clock),
+        ];
+        troubles.into_iter().flatten().collect()
     }
 }
 
-/// A lookup of NSQ knows no ids.
-fn is_of(stop: &Stop, one: &SurveyedNode) -> bool {
-    one.id == stop.node || one.id.is_empty() && one.row.address == stop.name
+fn of_one(kind: Kind, stop: &Stop, clock: &Clock) -> Trouble {
+    let Stop { name, seconds, only_here, .. } = stop;
+    let stopped = format!("{name} has been stopped since {}", clock.ago(*seconds));
+    let text = match only_here {
+        0 => format!("{stopped}, so the cluster is missing a node."),
+        _ => {
+            format!("{stopped}. It has {} that no other node has.", counted(*only_here, "message"))
+        }
+    };
+    Trouble { messages: *only_here, ..Trouble::of_nodes(kind, vec![name.clone()], text) }
+}
+
+/// One trouble for all `stops`; `None` without any.
+fn of_group(kind: Kind, mut stops: Vec<&Stop>, clock: &Clock) -> Option<Trouble> {
+    if let [stop] = stops[..] {
+        return Some(of_one(kind, stop, clock));
+    }
+    let first = clock.ago(stops.iter().map(|stop| stop.seconds).max()?);
+    stops.sort_by_key(|stop| &stop.name);
+    let names = few_names(stops.iter().map(|stop| &stop.name));
+    let cost = match stops.iter().map(|stop| stop.only_here).sum::<u64>() {
+        0 => "The cluster expects them back.".to_owned(),
+        messages => format!("They have {} that no other node has.", counted(messages, "message")),
+    };
+    let text = format!(
+        "{} nodes are stopped: {names}. The first stopped at {first}. {cost}",
+        count(stops.len())
+    );
+    let advice = if kind == Kind::Restart { kind.advice() } else { SEVERAL_ADVICE };
+    let details = stops.iter().map(|stop| of_one(kind, stop, clock)).collect();
+    Some(Trouble::of_several(details, text, advice))
 }

@@ -1,5 +1,7 @@
 //! Situations, and the first sentence about each.
 
+mod causes;
+
 use jiff::tz::TimeZone;
 
 use super::*;
@@ -142,14 +144,15 @@ fn a_dead_node_is_named_with_what_it_has_last_reported() {
         let Some(Ok(report)) = &mut one.answer else { panic!("a report") };
         report.neighbours.push(ReportedBacklog { node: "c".to_owned(), backlog, milliseconds });
     }
-    let text = "c has been down since 07:57 UTC. 5,101 messages are stored only there, and cannot \
-        be delivered meanwhile. Its other 7 messages have replicas on other nodes.";
+    let text = "c has been down since 07:57 UTC. According to its last report, 0 s ago, 5,101 \
+        messages are stored only there, and cannot be delivered meanwhile. Its other 7 messages \
+        have replicas on other nodes.";
     assert_eq!(texts(&heard), [text]);
     let shown = health(&heard).nodes[2].backlog.unwrap();
     assert_eq!(shown.unfinished, 5_101, "the other messages have failed over");
     assert_eq!(
         texts(&[missing("a", &[]), silent("b", false)]),
-        ["b hangs or is unreachable (why)."]
+        ["b hangs or is unreachable (why). Its backlog is unknown."]
     );
 }
 
@@ -166,22 +169,20 @@ fn the_messages_of_a_dead_node_are_not_called_safe_while_another_node_is_missing
     let found = health(&[node("a", report), silent("c", true)]);
     assert!(found.troubles[0].text.ends_with("down too, so keep its disk."), "{found:?}");
     assert!(found.survives.ends_with("only on nodes that are not running."), "{found:?}");
-    assert!(found.nodes[1].cost_of_forgetting().starts_with("The replicas of 4 messages may"));
+    assert!(found.nodes[1].cost_of_forgetting().contains("The replicas of 4 messages may"));
 }
 
 #[test]
-fn a_partition_is_reported_from_above_and_from_one_side() {
+fn a_partition_is_reported_only_if_both_sides_answer() {
     let both = [missing("a", &["b"]), missing("b", &["a", "c"]), missing("c", &["b"])];
     let split = "A network partition has split the cluster into 2 groups since 07:57 UTC";
     assert_eq!(texts(&both), [format!("{split}: [a, c] and [b].")]);
     assert_eq!(health(&both).nodes[1].state, NodeState::CutOff);
     let one = [silent("a", false), missing("b", &["a", "c"]), silent("c", false)];
-    assert!(texts(&one)[0].starts_with(&format!("{split}: [b] and [a, c]. The second group")));
-    let dead = [silent("a", true), missing("b", &["a", "c"]), silent("c", true)];
-    assert_eq!(
-        texts(&dead),
-        ["a has been down since 07:57 UTC.", "c has been down since 07:57 UTC."]
-    );
+    let vanished = "2 nodes are down or unreachable: a and c. The first went silent at 07:57 UTC. \
+        Several stopped answering at once, so check the network first. Their backlogs are unknown.";
+    assert_eq!(texts(&one), [vanished]);
+    assert!(!health(&one).is_partitioned());
 }
 
 #[test]
@@ -363,13 +364,13 @@ fn on_one_side_of_a_partition_all_advice_is_about_the_network() {
     report.troubles.push(OwnTrouble { kind: Kind::TooFewNodes, text: "too few".to_owned() });
     report.queues.push(Queue { consumers: 0, ..late() });
     let found = health(&[silent("a", false), here.clone(), silent("c", false)]);
-    assert_eq!(found.troubles.len(), 5);
+    assert_eq!((found.troubles.len(), Problem::all_of(&found.troubles).len()), (3, 1));
     for Trouble { advice, .. } in found.troubles {
-        assert!(advice.starts_with("Repair the network") && !advice.contains('`'), "{advice}");
+        assert!(advice.contains("still running, repair the network and do nothing"), "{advice}");
     }
 
     // A firewall that rejects connections cannot be told from nodes that have ended.
-    for trouble in &health(&[silent("a", true), here, silent("c", true)]).troubles[..3] {
+    for trouble in &health(&[silent("a", true), here, silent("c", true)]).troubles[..2] {
         assert!(trouble.advice.contains("still running, repair the network"), "{trouble:?}");
     }
 }

@@ -149,11 +149,9 @@ fn picture(members: &[MemberRow]) -> Markup {
                     }
                     rect x=(left) y=(at(row)) width=(cell * len) height=(cell)
                         class=(if member.sights.is_empty() { "silent" } else { "right" }) {}
-                    @for (column, sight) in member.sights.iter().enumerate() {
-                        @if *sight != PeerStatus::Right {
-                            rect x=(x(column)) y=(at(row)) width=(cell) height=(cell)
-                                class=(class(*sight)) {}
-                        }
+                    @for (column, cells, sight) in runs(&member.sights) {
+                        rect x=(x(column)) y=(at(row)) width=(cell * cells) height=(cell)
+                            class=(class(sight)) {}
                     }
                 }
                 @for line in 0..=len {
@@ -165,6 +163,19 @@ fn picture(members: &[MemberRow]) -> Markup {
     }
 }
 
+/// The neighbouring cells of a row that are alike and not right: the first one, and their number.
+fn runs(sights: &[PeerStatus]) -> Vec<(usize, usize, PeerStatus)> {
+    let mut runs = Vec::new();
+    let mut column = 0;
+    for run in sights.chunk_by(PeerStatus::eq) {
+        if run[0] != PeerStatus::Right {
+            runs.push((column, run.len(), run[0]));
+        }
+        column += run.len();
+    }
+    runs
+}
+
 fn key() -> Markup {
     let words = [
         ("right", "sees it, and knows its current topics"),
@@ -172,7 +183,7 @@ fn key() -> Markup {
         ("suspect", "suspects it, because it does not answer"),
         ("missing", "does not see it, though others do"),
         ("gone", "does not see it, and neither do the others"),
-        ("silent", "did not answer the admin"),
+        ("silent", "did not answer the admin, or was not asked in a large cluster"),
     ];
     html! {
         ul class="key" { @for (class, text) in words { li { i class=(class) {} (text) } } }
@@ -209,7 +220,11 @@ fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup
             th scope="row" {
                 @if member.is_node {
                     a href=(frame.link(&["nodes", &member.name])) { (member.name) }
-                } @else { (member.name) " " span class="tag" { "no messages" } }
+                } @else {
+                    (member.name)
+                    // Of a member that has been down for long, not even the ports are known.
+                    @if !member.version.is_empty() { " " span class="tag" { "no messages" } }
+                }
                 @if is_gone(members, index) {
                     " " span class="tag error" {
                         @if is_cut_off(frame, member) { "partitioned" } @else { "down" }

@@ -63,7 +63,8 @@ pub(super) fn node(
                 @let [_, _, disk, up] = facts(health);
                 @if health.uptime.is_some() { "Up for " (up) ". " }
                 @if health.disk.is_some() { (disk) " are free. " }
-                @if let Some(backlog) = health.backlog {
+                @if health.is_uncounted() { (health.cost_of_forgetting()) "." }
+                @else if let Some(backlog) = health.backlog {
                     "Losing its disk would lose " (counted(backlog.only_here, "message")) "."
                 }
             }

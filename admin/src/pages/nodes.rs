@@ -8,7 +8,7 @@ use super::frame::{Frame, Tab, headline};
 use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, number, numbers, past_cell, text};
 use super::troubles::About;
-use crate::health::{Disk, Health, NodeHealth, NodeState};
+use crate::health::{Disk, Health, KnownBacklog, NodeHealth, NodeState};
 use crate::sums::{Key, Metric, signed};
 use crate::words::{count, counted, lasted, size};
 
@@ -37,7 +37,7 @@ pub(super) fn moving(health: &Health) -> Vec<(Key, i64)> {
     let backlog = |it: &NodeHealth| {
         Some(((it.row.address.clone(), Metric::Waiting), it.number("unfinished")?))
     };
-    health.nodes.iter().filter_map(backlog).collect()
+    health.nodes.iter().filter(|it| !it.is_uncounted()).filter_map(backlog).collect()
 }
 
 /// The page of all members; `lookups` is how many were asked.
@@ -48,7 +48,7 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
         text("Node").means("the address of its HTTP port"),
         number("Unfinished").means(
             "messages that are waiting, in flight or deferred, counted once for each channel; for \
-             a node that is down, those that have not failed over",
+             a node that is down, those of its last report that have not failed over",
         ),
         number("Only here").means("messages without a replica on another node, which would be lost \
             with this disk"),
@@ -96,7 +96,8 @@ fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
             a href=(frame.link(&["nodes", &row.address])) { (row.address) } (state(node))
             div class="small" { (producer.hostname) (place(producer)) }
         }
-        (past_cell(frame, &row.address, Metric::Waiting, &unfinished))
+        @if node.is_uncounted() { (numbers([unfinished])) }
+        @else { (past_cell(frame, &row.address, Metric::Waiting, &unfinished)) }
         (numbers(others))
         td class="n" { @if is_hidden { "\u{2013}" } @else { (count(row.live_topics().count())) } }
         @if lookups > 0 {
@@ -118,13 +119,23 @@ pub(super) fn place(producer: &Producer) -> Markup {
 
 /// Unfinished messages, those without a replica, free disk space, and time since the start.
 pub(super) fn facts(node: &NodeHealth) -> [String; 4] {
-    let facts = [
-        node.backlog.map(|it| count(it.unfinished)),
-        node.backlog.map(|it| count(it.only_here)),
-        node.disk.map(disk_free),
-        node.uptime.map(lasted),
-    ];
-    facts.map(|fact| fact.unwrap_or_else(|| "\u{2013}".to_owned()))
+    let dash = || "\u{2013}".to_owned();
+    [
+        messages(node, |it| it.unfinished),
+        messages(node, |it| it.only_here),
+        node.disk.map_or_else(dash, disk_free),
+        node.uptime.map_or_else(dash, lasted),
+    ]
+}
+
+/// A number of messages for a table. That of a node that does not answer comes with its age.
+pub(super) fn messages(node: &NodeHealth, number: fn(&KnownBacklog) -> u64) -> String {
+    match node.backlog.map(|it| (count(number(&it)), it.age())) {
+        Some((number, None)) => number,
+        Some((number, Some(age))) => format!("{number} ({age})"),
+        None if node.is_uncounted() => "unknown".to_owned(),
+        None => "\u{2013}".to_owned(),
+    }
 }
 
 pub(super) fn disk_free(disk: Disk) -> String {

@@ -37,7 +37,8 @@ fn for_node(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
     let name = trouble.nodes.first()?;
     let to = &frame.link(&["nodes", name]);
     let (advice, buttons) = match trouble.kind {
-        Kind::Down => {
+        // Several nodes may be the other side of a network partition, so they get no button here.
+        Kind::Down if trouble.details.is_empty() => {
             // A new node may have the address of the one that is down.
             let mut nodes = frame.health.iter().flat_map(|health| &health.nodes);
             let node = nodes.find(|it| it.row.address == *name && it.state == NodeState::Down)?;

@@ -1,13 +1,15 @@
 //! What is wrong, at the top of each page.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 
 use super::frame::Frame;
 use super::remedies::{Remedy, remedy};
-use crate::health::{Kind, Level, Trouble};
-use crate::words::counted;
+use crate::health::{Kind, Level, Problem, Trouble};
+use crate::words::{count, counted};
 
-/// Most troubles in a list. The pages of channels and nodes have the others.
+/// Most problems in a list, and most lines that are folded below one. The pages of channels and nodes have the others.
 const SHOWN_MAX: usize = 12;
 
 /// The troubles that a page lists. Of the others it names the worst.
@@ -77,10 +79,15 @@ impl Frame {
     /// The health of the cluster. Its first line is always the worst trouble.
     pub(super) fn troubles(&self, about: About<'_>) -> Markup {
         let Some(health) = &self.health else { return html! {} };
-        let all = health.troubles.iter().enumerate();
-        let shown = all.filter(|(index, it)| *index == 0 || about.covers(it)).take(SHOWN_MAX);
+        let problems = Problem::all_of(&health.troubles);
+        let is_shown = |problem: &Problem<'_>| {
+            about.covers(problem.cause())
+                || problem.consequences().iter().any(|it| about.covers(it))
+        };
+        let all = problems.iter().enumerate();
+        let shown = all.filter(|(index, it)| *index == 0 || is_shown(it)).take(SHOWN_MAX);
         let shown = Vec::from_iter(shown.map(|(_, it)| it));
-        let more = health.troubles.len() - shown.len();
+        let more = problems.len() - shown.len();
         // On a phone, all lines but the first are folded.
         let (first, others) = shown.split_at(usize::from(!health.is_well).min(shown.len()));
         let folded = if health.is_well { "notice" } else { "other problem" };
@@ -89,12 +96,12 @@ impl Frame {
                 @if health.is_well {
                     li class="well" { "All is well on " (counted(health.nodes.len(), "node")) "." }
                 }
-                @for trouble in first { (self.trouble(trouble)) }
+                @for problem in first { (self.problem(problem)) }
             }
             @if !others.is_empty() {
                 details {
                     summary { (counted(others.len(), folded)) }
-                    ul { @for trouble in others { (self.trouble(trouble)) } }
+                    ul { @for problem in others { (self.problem(problem)) } }
                 }
             }
             @if more > 0 {
@@ -110,7 +117,8 @@ impl Frame {
         } }
     }
 
-    fn trouble(&self, trouble: &Trouble) -> Markup {
+    fn problem(&self, problem: &Problem<'_>) -> Markup {
+        let trouble = problem.cause();
         let remedy = remedy(self, trouble);
         let advice = remedy.as_ref().map_or(trouble.advice.as_str(), |it| it.advice);
         // With this key, a refresh cannot turn an open question into one about another trouble.
@@ -125,6 +133,37 @@ impl Frame {
                 @if trouble.level < Level::Notice { small { (with_code(advice)) } }
             }
             @if let Some(Remedy { buttons, .. }) = remedy { div class="remedy" { (buttons) } }
+            (self.details(trouble))
+            (self.consequences(problem))
+        } }
+    }
+
+    /// The line of each node, folded below the trouble that sums them up.
+    fn details(&self, trouble: &Trouble) -> Markup {
+        let shown = Vec::from_iter(trouble.details.iter().take(SHOWN_MAX));
+        let summary = format!("Each of the {}", counted(trouble.details.len(), "node"));
+        self.folded(&summary, &shown, trouble.details.len())
+    }
+
+    /// The consequences, folded below their cause. The summary names their kinds.
+    fn consequences(&self, problem: &Problem<'_>) -> Markup {
+        let all = problem.consequences();
+        let kinds = BTreeSet::from_iter(all.iter().map(|it| it.kind));
+        let tags = Vec::from_iter(kinds.into_iter().map(Kind::tag)).join(", ");
+        let summary = format!("{}: {tags}", counted(all.len(), "likely consequence"));
+        self.folded(&summary, &problem.some_consequences(SHOWN_MAX), all.len())
+    }
+
+    /// A list that opens, with some of `total` lines. They have no advice, and no buttons.
+    fn folded(&self, summary: &str, shown: &[&Trouble], total: usize) -> Markup {
+        html! { @if total > 0 {
+            details class="folded" {
+                summary { (summary) }
+                @for trouble in shown {
+                    p { a href=(self.link_of(trouble)) { (with_code(&trouble.text)) } }
+                }
+                @if total > shown.len() { p { "and " (count(total - shown.len())) " more" } }
+            }
         } }
     }
 

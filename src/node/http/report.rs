@@ -3,6 +3,7 @@
 //! A report reads the statistics of the last round and takes no topic's lock, so it answers while a
 //! disk hangs.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -102,6 +103,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
         absent: absent(registry, now.mono),
         has_failed_over: !down.is_empty() && registry.replication().lock().core.are_all_served(),
         down,
+        members_hash: members_hash(registry),
         oldest_due,
         neighbours: node.peer_reports.backlogs().reports(now.mono),
         loading: node.peer_reports.backlogs().loading(now.mono),
@@ -191,6 +193,19 @@ fn down(registry: &Registry, now: i64) -> Vec<Down> {
         },
     );
     down.collect()
+}
+
+/// Builds may hash differently, which only makes `grapevine status` ask a node of each.
+fn members_hash(registry: &Registry) -> u64 {
+    let mut members = registry.cluster().handle().members();
+    members.retain(|member| member.state != MemberState::Down);
+    members.sort_by_key(|member| member.node);
+    let mut hasher = DefaultHasher::new();
+    for member in members {
+        (member.node.0, member.epoch, member.version).hash(&mut hasher);
+    }
+    // Many readers of JSON keep only 53 bits of a number.
+    hasher.finish() >> 11
 }
 
 /// The settings that apply to a topic or to its channel, each with its origin.

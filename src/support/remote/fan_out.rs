@@ -86,6 +86,14 @@ where
         .collect()
 }
 
+/// At most `count` of `all`, at even distances. This chooses whom to ask if each answer is about the
+/// whole cluster, so that all answers together would grow with the square of its size.
+pub fn spread<T>(all: Vec<T>, count: usize) -> Vec<T> {
+    let len = all.len();
+    let chosen = all.into_iter().enumerate().filter(|(place, _)| place * count % len < count);
+    chosen.map(|(_, one)| one).collect()
+}
+
 /// The error of a server that has not answered in time.
 pub fn late(address: &str, waited: Duration) -> Unanswered {
     // Rounded, so that an open page does not change with each update.
@@ -112,6 +120,13 @@ mod tests {
             assert_eq!(named, address, "answers are in the order of the questions");
         }
         answers.iter().filter(|(_, answer)| answer.is_ok()).count()
+    }
+
+    #[test]
+    fn a_sample_covers_the_whole_list() {
+        assert_eq!(spread(Vec::from_iter(0..10), 4), [0, 3, 5, 8]);
+        assert_eq!(spread(vec![1, 2], 4), [1, 2]);
+        assert_eq!(spread(vec![1, 2], 0), [0; 0]);
     }
 
     #[tokio::test(start_paused = true)]

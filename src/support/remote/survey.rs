@@ -123,9 +123,7 @@ async fn ask_once(
                 one.ahead = *ahead;
                 Ok(report.clone())
             }
-            Ok(_) => {
-                Err(NoReport { reason: "another node has its address".into(), is_reached: true })
-            }
+            Ok(_) => Err(NoReport { reason: NoReport::ADDRESS_TAKEN.into(), is_reached: true }),
             Err(error) => {
                 Err(NoReport { reason: error.reason.clone(), is_reached: error.is_reached() })
             }

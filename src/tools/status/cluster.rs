@@ -1,10 +1,11 @@
 //! The state of a cluster, made from the answers of its nodes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_admin::health::{
-    Cause, Health, MissingNodes, NodeHealth, NodeState, SurveyedNode, TopicHome, Trouble,
+    Cause, Health, KnownBacklog, MissingNodes, NodeHealth, NodeState, SurveyedNode, TopicHome,
+    Trouble,
 };
 use grapevine_protocol::documents::{Member, MembersDocument, StatsDocument};
 use serde::Serialize;
@@ -40,6 +41,11 @@ pub(super) struct NodeStatus {
     /// Why the state is not `ok`, in the node's words if there are any.
     pub(super) reason: String,
     pub(super) version: String,
+    /// Whether it has sent its statistics. If not, the numbers below are 0, and mean nothing.
+    #[serde(rename = "counted")]
+    pub(super) is_counted: bool,
+    /// With its age if the node does not answer; `null` if it is unknown.
+    pub(super) backlog: Option<KnownBacklog>,
     /// Unix seconds; 0 if it does not say.
     pub(super) start_time: i64,
     pub(super) topics: usize,
@@ -100,6 +106,8 @@ fn status(node: NodeHealth, stats_by_node: &StatsByNode) -> NodeStatus {
         state: node.state,
         reason: node.reason,
         version: node.row.producer.version,
+        is_counted: stats.is_some() && node.state != NodeState::Starting,
+        backlog: node.backlog,
         start_time: stats.map_or(0, |stats| stats.start_time),
         topics: topics().count(),
         channels: channels().count(),
@@ -115,9 +123,15 @@ fn status(node: NodeHealth, stats_by_node: &StatsByNode) -> NodeStatus {
 pub(super) fn document(
     asked: String,
     health: Health,
-    stats_by_node: &StatsByNode,
+    mut stats_by_node: StatsByNode,
     disagreements: Vec<Disagreement>,
 ) -> ClusterDocument {
+    // Only a report says who has answered. Another cluster's node may have a member's address.
+    let reported = health.nodes.iter().filter(|it| it.uptime.is_some());
+    let reported = BTreeSet::from_iter(reported.map(|it| &it.row.address));
+    stats_by_node.retain(|address, _| reported.contains(address));
+    let stats_by_node = &stats_by_node;
+
     // This command asks the nodes on both sides of a partition.
     let missing = health.missing.only(|it| it.cause() != Cause::CutOff);
     let asked_nodes = health.nodes.iter().filter(|it| it.row.producer.http_port > 0);
@@ -139,13 +153,19 @@ pub(super) fn document(
 
 /// Adds the ages from the nodes' reports, since statistics have none.
 pub(super) fn add_ages(channels: &mut [ChannelStatus], surveyed: &[SurveyedNode]) {
+    let mut ages = BTreeMap::<&str, u64>::new();
+    for (name, age) in
+        surveyed.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.oldest_due)
+    {
+        let oldest = ages.entry(name).or_default();
+        *oldest = (*oldest).max(*age);
+    }
     for row in channels.iter_mut().filter(|row| row.depth > 0) {
         let name = match &row.channel {
             Some(channel) => format!("{}/{channel}", row.topic),
             None => row.topic.clone(),
         };
-        let reports = surveyed.iter().filter_map(SurveyedNode::report);
-        row.oldest_due = reports.filter_map(|it| it.oldest_due.get(&name).copied()).max();
+        row.oldest_due = ages.get(name.as_str()).copied();
     }
 }
 
@@ -179,11 +199,12 @@ fn channels(stats_by_node: &StatsByNode) -> Vec<ChannelStatus> {
     channels
 }
 
-/// Finds the nodes in `now` with wrong information about others there. Changes that no node knew in
-/// `before` do not count, because they take a moment to spread.
+/// Finds the nodes in `now` with wrong information about the `running` ones, whose ids are given by
+/// their names. Changes that no node knew in `before` do not count: they take a moment to spread.
 pub(super) fn disagreements(
     before: &[(String, MembersDocument)],
     now: &[(String, MembersDocument)],
+    running: &BTreeMap<&str, &str>,
 ) -> Vec<Disagreement> {
     let state = |member: &Member| (member.epoch, member.revision);
     let mut newest: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
@@ -195,18 +216,16 @@ pub(super) fn disagreements(
     for (node, view) in now {
         let seen: BTreeMap<&str, &Member> =
             view.members.iter().map(|member| (member.node.as_str(), member)).collect();
-        for (about, other) in now.iter().filter(|(_, other)| other.node != view.node) {
-            let what = match seen.get(other.node.as_str()) {
+        for (&about, &id) in running.iter().filter(|(_, id)| **id != view.node) {
+            let what = match seen.get(id) {
                 None => Mistake::Missing,
                 Some(member) if member.is_down() => Mistake::Missing,
-                Some(member)
-                    if newest.get(&*other.node).is_some_and(|new| state(member) < *new) =>
-                {
+                Some(member) if newest.get(id).is_some_and(|new| state(member) < *new) => {
                     Mistake::Outdated
                 }
                 Some(_) => continue,
             };
-            found.push(Disagreement { node: node.clone(), about: about.clone(), what });
+            found.push(Disagreement { node: node.clone(), about: about.to_owned(), what });
         }
     }
     found.sort();
@@ -215,7 +234,7 @@ pub(super) fn disagreements(
 
 #[cfg(test)]
 mod tests {
-    use grapevine_admin::health::{Report, SurveyedNode};
+    use grapevine_admin::health::{NoReport, Report, SurveyedNode};
     use grapevine_admin::sums::NodeRow;
     use grapevine_admin::words::Clock;
     use grapevine_protocol::documents::{ChannelStats, TopicStats};
@@ -237,6 +256,13 @@ mod tests {
             ..MembersDocument::default()
         };
         (node.to_owned(), view)
+    }
+
+    fn disagreements(
+        before: &[(String, MembersDocument)],
+        now: &[(String, MembersDocument)],
+    ) -> Vec<Disagreement> {
+        super::disagreements(before, now, &[("a", "a"), ("b", "b")].into())
     }
 
     #[test]
@@ -291,7 +317,7 @@ mod tests {
             ..SurveyedNode::default()
         }));
         let health = Health::of(&surveyed, &Clock::default());
-        let cluster = document("a:4151".to_owned(), health, &stats_by_node, Vec::new());
+        let cluster = document("a:4151".to_owned(), health, stats_by_node, Vec::new());
         assert!(!cluster.is_well);
         let nodes: Vec<_> =
             cluster.nodes.iter().map(|node| (node.node.as_str(), node.state, node.depth)).collect();
@@ -299,5 +325,21 @@ mod tests {
         let channels: Vec<_> =
             cluster.channels.iter().map(|c| (c.channel.as_deref(), c.depth, c.nodes)).collect();
         assert_eq!(channels, [(Some("c"), 15, 2), (None, 2, 2)]);
+    }
+
+    #[test]
+    fn the_statistics_at_an_address_that_a_member_has_lost_are_not_counted() {
+        let stats_by_node = StatsByNode::from([node("own", "OK", 1), node("foreign", "OK", 776)]);
+        let member = |name: &str, answer| SurveyedNode {
+            row: NodeRow { address: format!("{name}:4151"), ..NodeRow::default() },
+            answer: Some(answer),
+            ..SurveyedNode::default()
+        };
+        let taken = NoReport { reason: NoReport::ADDRESS_TAKEN.to_owned(), is_reached: true };
+        let surveyed = [member("own", Ok(Report::default())), member("foreign", Err(taken))];
+        let health = Health::of(&surveyed, &Clock::default());
+        let cluster = document("own:4151".to_owned(), health, stats_by_node, Vec::new());
+        assert_eq!((cluster.channels[0].depth, cluster.channels[0].nodes), (1, 1));
+        assert!(!cluster.nodes[0].is_counted && cluster.nodes[1].is_counted);
     }
 }

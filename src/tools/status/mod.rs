@@ -1,8 +1,10 @@
 //! `grapevine status`: the cluster on one screen.
 
 mod cluster;
+mod nodes;
 mod poll;
 mod screen;
+mod views;
 
 use std::process::ExitCode;
 use std::time::Duration;

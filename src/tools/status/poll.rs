@@ -7,26 +7,19 @@ use std::time::Duration;
 
 use grapevine_admin::health::{Health, Selection, SurveyedNode};
 use grapevine_admin::sums;
-use grapevine_protocol::documents::{MembersDocument, NodesDocument};
+use grapevine_protocol::documents::NodesDocument;
 use grapevine_remote::fan_out::{Timeout, side_by_side, split};
 use grapevine_remote::gateway::refuse_gateway;
 use grapevine_remote::servers::Servers;
 use grapevine_remote::survey::{self, STATS};
 
-use super::cluster::{
-    ClusterDocument, Disagreement, StatsByNode, add_ages, disagreements, document,
-};
+use super::cluster::{ClusterDocument, StatsByNode, add_ages, document};
+use super::views::{self, Views};
 use crate::any_node::{AnyNode, Progress, check_admitted, in_one_line, reaching};
 use crate::view::MembersAnswer;
 
-/// Time for a change to reach every node.
-const PROPAGATION_TIME: Duration = Duration::from_secs(1);
-
 /// Time between two updates of the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The members that each node sees, with its name.
-type Views = Vec<(String, MembersDocument)>;
 
 /// Polls the cluster of a node.
 ///
@@ -63,14 +56,20 @@ pub(super) async fn poll(
     }
     check_admitted(&surveyed).map_err(|denied| in_one_line(&denied))?;
     let health = Health::of(&surveyed, &survey::clock());
-    let disagreements = persistent_disagreements(&servers, views, &asked, first, progress).await;
-    let mut cluster = document(asked, health, &stats_by_node, disagreements);
+    let disagreements = views::persistent_disagreements(
+        &servers,
+        &surveyed,
+        views,
+        (asked.clone(), first),
+        progress,
+    )
+    .await;
+    let mut cluster = document(asked, health, stats_by_node, disagreements);
     add_ages(&mut cluster.channels, &surveyed);
     Ok(cluster)
 }
 
-/// Asks `nodes` for their reports and statistics. Returns the views of members only: an nsqd that
-/// only registers here may have a cluster of its own.
+/// Asks `nodes` for their reports and statistics, and returns the members that they see.
 async fn ask(
     servers: &Servers,
     nodes: &mut [SurveyedNode],
@@ -78,14 +77,14 @@ async fn ask(
     progress: &mut Progress,
 ) -> Views {
     let served = nodes.iter().filter(|it| it.row.producer.http_port > 0);
-    let (names, ids): (Vec<_>, Vec<_>) =
-        served.map(|it| (it.row.address.clone(), it.id.clone())).unzip();
-    let views = servers.get_all::<MembersDocument>(&names, "/members", Timeout::Full);
-    let reports = survey::ask(servers, nodes, &Selection::Troubled, Timeout::Full);
-    let (stats, views, ()) = tokio::join!(stats_of(servers, &names, progress), views, reports);
+    let names = Vec::from_iter(served.map(|it| it.row.address.clone()));
+    let reports = async {
+        survey::ask(servers, nodes, &Selection::Troubled, Timeout::Full).await;
+        views::ask(servers, nodes).await
+    };
+    let (stats, views) = tokio::join!(stats_of(servers, &names, progress), reports);
     stats_by_node.extend(stats);
-    let views = views.into_iter().zip(ids);
-    views.filter_map(|((name, it), id)| Some((name, it.ok().filter(|it| it.node == id)?))).collect()
+    views
 }
 
 /// Asks `nodes` for their statistics, and shows how many have answered or failed.
@@ -106,25 +105,4 @@ async fn stats_of(servers: &Servers, nodes: &[String], progress: &mut Progress) 
         }
         progress.say(&format!("{} of {} nodes have answered", done.load(Relaxed), nodes.len()));
     }
-}
-
-/// Finds nodes with wrong information. If there are any, asks again after a moment.
-async fn persistent_disagreements(
-    servers: &Servers,
-    mut before: Views,
-    asked: &str,
-    first: MembersDocument,
-    progress: &mut Progress,
-) -> Vec<Disagreement> {
-    let names = Vec::from_iter(before.iter().map(|(name, _)| name.clone()));
-    if before.iter().all(|(_, view)| view.node != first.node) {
-        before.push((asked.to_owned(), first));
-    }
-    if disagreements(&before, &before).is_empty() {
-        return Vec::new();
-    }
-    progress.say("The nodes disagree, so they are asked again");
-    tokio::time::sleep(PROPAGATION_TIME).await;
-    let (now, _) = split(servers.get_all(&names, "/members", Timeout::Full).await);
-    disagreements(&before, &now)
 }

@@ -1,19 +1,16 @@
 //! A cluster as text.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use grapevine_admin::health::{Kind, Level, NodeState, TopicHome, Trouble};
+use grapevine_admin::health::{Kind, Level, NodeState, Problem, TopicHome};
 use grapevine_admin::words::{counted, counted_are, counted_have, plain};
 use grapevine_broker::DEAD_SUFFIX;
 use grapevine_format::lasted_briefly;
 use grapevine_process::node_names::with_names;
 
-use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus};
+use super::cluster::{ChannelStatus, ClusterDocument, Disagreement, Mistake};
+use super::nodes::{self, NODES_MAX};
 use crate::table::table;
-
-/// Maximum number of nodes in the table. Those that need attention come first.
-const NODES_MAX: usize = 20;
 
 /// Maximum number of homes in the table.
 const HOMES_MAX: usize = 10;
@@ -21,8 +18,14 @@ const HOMES_MAX: usize = 10;
 /// Maximum number of disagreements in the list.
 const DISAGREEMENTS_MAX: usize = 10;
 
-/// Maximum number of troubles in the list.
-const TROUBLES_MAX: usize = 10;
+/// Maximum number of problems in the list.
+const PROBLEMS_MAX: usize = 10;
+
+/// Maximum number of consequences below a problem.
+const CONSEQUENCES_MAX: usize = 5;
+
+/// Maximum number of notices in a large cluster, where many nodes may have the same one.
+const FLEET_NOTICES_MAX: usize = 3;
 
 /// The whole screen; `now` in unix seconds.
 pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
@@ -32,17 +35,23 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
         .map(|node| node.version.as_str())
         .filter(|version| !version.is_empty())
         .collect();
-    let mut text = troubles(cluster);
+    let is_large = cluster.nodes.len() > NODES_MAX;
+    let (notices, problems): (Vec<_>, Vec<_>) = Problem::all_of(&cluster.troubles)
+        .into_iter()
+        .partition(|it| it.cause().level == Level::Notice);
+    let mut text = String::new();
+    if !problems.is_empty() {
+        text += &format!("{}\n", sentences(&problems, PROBLEMS_MAX, "problem"));
+    }
     text += &format!("{}\n", verdict(cluster));
     if !cluster.survives.is_empty() {
         text += &format!("{}\n", cluster.survives);
     }
     text += "\n";
-    text += &nodes(&cluster.nodes, versions.len() > 1, now);
-    let notices = cluster.troubles.iter().filter(|it| it.level == Level::Notice);
-    let notices = Vec::from_iter(notices);
+    text += &nodes::text(&cluster.nodes, versions.len() > 1, now);
     if !notices.is_empty() {
-        text += &format!("\n{}", sentences(&notices));
+        let most = if is_large { FLEET_NOTICES_MAX } else { PROBLEMS_MAX };
+        text += &format!("\n{}", sentences(&notices, most, "notice"));
     }
     if !cluster.channels.is_empty() {
         text += &format!("\n{}", channels(&cluster.channels));
@@ -50,22 +59,12 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     if let Some(sentence) = cluster.missing.sentence("These counts leave out") {
         text += &format!("\n{}\n", plain(&sentence));
     }
-    if !cluster.homes.is_empty() {
+    if !cluster.homes.is_empty() && !is_large {
         text += &format!("\n{}", homes(&cluster.homes));
     }
-    if !cluster.disagreements.is_empty() {
-        text += "\nThe nodes disagree:\n";
-        for disagreement in cluster.disagreements.iter().take(DISAGREEMENTS_MAX) {
-            let node = &disagreement.node;
-            let about = &disagreement.about;
-            text += &match disagreement.what {
-                Mistake::Missing => format!("  {node} does not see {about}.\n"),
-                Mistake::Outdated => {
-                    format!("  {node} has an outdated list of the topics of {about}.\n")
-                }
-            };
-        }
-        text += &more(cluster.disagreements.len(), DISAGREEMENTS_MAX, "disagreement");
+    // That the sides of a partition disagree says nothing new.
+    if cluster.troubles.iter().all(|it| it.kind != Kind::Split) {
+        text += &disagreements(&cluster.disagreements);
     }
     text += &format!("\nThe cluster was reached through {}.", cluster.asked);
     if !versions.is_empty() {
@@ -102,71 +101,54 @@ fn verdict(cluster: &ClusterDocument) -> String {
     }
 }
 
-/// What needs an operator, and an empty line after it.
-fn troubles(cluster: &ClusterDocument) -> String {
-    match Vec::from_iter(cluster.troubles.iter().filter(|it| it.level < Level::Notice))[..] {
-        [] => String::new(),
-        ref bad => sentences(bad) + "\n",
-    }
-}
-
-fn sentences(troubles: &[&Trouble]) -> String {
-    let is_alike = |a: &&Trouble, b: &&Trouble| a.kind == b.kind && a.advice == b.advice;
+/// The first `most` problems, each with its advice and its consequences.
+fn sentences(problems: &[Problem<'_>], most: usize, what: &str) -> String {
+    let is_alike = |a: &Problem<'_>, b: &Problem<'_>| {
+        a.cause().kind == b.cause().kind && a.cause().advice == b.cause().advice
+    };
     let mut text = String::new();
-    for of_kind in troubles[..troubles.len().min(TROUBLES_MAX)].chunk_by(is_alike) {
-        text.extend(of_kind.iter().map(|it| plain(&it.text) + "\n"));
-        if of_kind[0].level < Level::Notice
-            || matches!(of_kind[0].kind, Kind::Paused | Kind::Draining | Kind::UnevenHomes)
+    for alike in problems[..problems.len().min(most)].chunk_by(is_alike) {
+        text.extend(alike.iter().map(|it| plain(&it.cause().text) + "\n"));
+        let first = alike[0].cause();
+        if first.level < Level::Notice
+            || matches!(first.kind, Kind::Paused | Kind::Draining | Kind::UnevenHomes)
         {
-            text += &format!("  {}\n", plain(&of_kind[0].advice));
+            text += &format!("  {}\n", plain(&first.advice));
         }
+        text.extend(alike.iter().map(consequences));
     }
-    text + &more(troubles.len(), TROUBLES_MAX, "problem")
+    text + &more(problems.len(), most, what)
 }
 
-fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
-    let mut sorted: Vec<&NodeStatus> = nodes.iter().collect();
-    if sorted.len() > NODES_MAX {
-        sorted.sort_by_key(|node| (node.state, Reverse(node.depth)));
+fn consequences(problem: &Problem<'_>) -> String {
+    let count = problem.consequences().len();
+    if count == 0 {
+        return String::new();
     }
-    let head = [
-        "node",
-        "state",
-        "up for",
-        "topics",
-        "channels",
-        "waiting",
-        "in flight",
-        "deferred",
-        "connections",
-    ];
-    let mut rows = vec![head.map(str::to_owned).to_vec()];
-    for node in sorted.iter().take(NODES_MAX) {
-        // A node may send its short report and not its statistics, if large packets are lost.
-        let has_reported = matches!(
-            node.state,
-            NodeState::Ok | NodeState::Draining | NodeState::Unwell | NodeState::CutOff
-        );
-        let is_known = has_reported && node.start_time != 0;
-        let cell =
-            |value: i64| if is_known { grapevine_format::count(value) } else { "-".to_owned() };
-        let count = |value: usize| cell(i64::try_from(value).unwrap_or(i64::MAX));
-        let mut row = vec![node.node.clone(), node.state.words().to_owned()];
-        row.push(if is_known { lasted_briefly(now - node.start_time) } else { "-".to_owned() });
-        row.extend([count(node.topics), count(node.channels), cell(node.depth)]);
-        row.extend([node.in_flight, node.deferred, node.clients].map(cell));
-        if has_versions {
-            row.push(node.version.clone());
-        }
-        // What a node says about itself stands among the problems and the notices.
-        let is_told = has_reported || node.state == NodeState::Starting;
-        row.push(if is_told { String::new() } else { node.reason.clone() });
-        rows.push(row);
+    let mut text = "  Likely consequences:\n".to_owned();
+    for trouble in problem.some_consequences(CONSEQUENCES_MAX) {
+        text += &format!("  - {}\n", plain(&trouble.text));
     }
-    if has_versions {
-        rows[0].push("version".to_owned());
+    if count > CONSEQUENCES_MAX {
+        text += &format!("  {}", more(count, CONSEQUENCES_MAX, "consequence"));
     }
-    table(&rows, |column| (2..9).contains(&column)) + &more(nodes.len(), NODES_MAX, "node")
+    text
+}
+
+fn disagreements(all: &[Disagreement]) -> String {
+    if all.is_empty() {
+        return String::new();
+    }
+    let mut text = "\nThe nodes disagree:\n".to_owned();
+    for Disagreement { node, about, what } in all.iter().take(DISAGREEMENTS_MAX) {
+        text += &match what {
+            Mistake::Missing => format!("  {node} does not see {about}.\n"),
+            Mistake::Outdated => {
+                format!("  {node} has an outdated list of the topics of {about}.\n")
+            }
+        };
+    }
+    text + &more(all.len(), DISAGREEMENTS_MAX, "disagreement")
 }
 
 fn channels(channels: &[ChannelStatus]) -> String {
@@ -213,8 +195,10 @@ fn more(count: usize, max: usize, what: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_admin::health::Trouble;
+
     use super::*;
-    use crate::status::cluster::Disagreement;
+    use crate::status::cluster::NodeStatus;
 
     fn node(name: &str, state: NodeState, reason: &str) -> NodeStatus {
         NodeStatus {
@@ -222,6 +206,8 @@ mod tests {
             state,
             reason: reason.to_owned(),
             version: "1.3.0".to_owned(),
+            is_counted: state != NodeState::Down,
+            backlog: None,
             start_time: 1_000,
             topics: 2,
             channels: 3,
@@ -240,15 +226,8 @@ mod tests {
             missing: Default::default(),
             survives: String::new(),
             troubles: vec![Trouble {
-                level: Level::Error,
-                kind: grapevine_admin::health::Kind::Down,
-                text: "b:1 is down".to_owned(),
                 advice: "Start it.".to_owned(),
-                nodes: vec!["b:1".to_owned()],
-                topic: String::new(),
-                channel: String::new(),
-                messages: 0,
-                message_id: String::new(),
+                ..Trouble::of_nodes(Kind::Down, Vec::new(), "b:1 is down".to_owned())
             }],
             nodes: vec![node("a:1", NodeState::Ok, ""), node("b:1", NodeState::Down, "why")],
             channels: vec![ChannelStatus {
@@ -292,12 +271,63 @@ mod tests {
         assert_eq!(text(&cluster, 6_000), lines.join("\n"));
     }
 
+    fn fleet(count: usize) -> ClusterDocument {
+        let channel = |number| ChannelStatus { topic: format!("t{number}"), ..Default::default() };
+        let home = |number| TopicHome { topic: format!("t{number}"), home: "n0".to_owned() };
+        ClusterDocument {
+            asked: "n0".to_owned(),
+            is_well: true,
+            survives: "New messages survive a crash.".to_owned(),
+            troubles: Vec::new(),
+            nodes: (0..count).map(|n| node(&format!("n{n}"), NodeState::Ok, "")).collect(),
+            channels: (0..10).map(channel).collect(),
+            homes: (0..10).map(home).collect(),
+            disagreements: Vec::new(),
+            missing: Default::default(),
+        }
+    }
+
+    /// The lines, with single blanks between the columns.
+    fn lines(cluster: &ClusterDocument) -> Vec<String> {
+        let words = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
+        text(cluster, 1_000).lines().map(words).collect()
+    }
+
     #[test]
-    fn of_many_nodes_those_that_need_attention_are_shown() {
-        let mut many: Vec<_> = (0..99).map(|n| node(&format!("n{n}"), NodeState::Ok, "")).collect();
-        many.push(node("sick", NodeState::Unwell, "NOK"));
-        let text = nodes(&many, false, 0);
-        assert!(text.lines().nth(1).is_some_and(|line| line.starts_with("sick")), "{text}");
-        assert!(text.ends_with("-json lists 80 more nodes.\n"), "{text}");
+    fn two_hundred_healthy_nodes_fit_a_screen_and_the_busiest_are_named() {
+        let mut cluster = fleet(200);
+        cluster.nodes[150].depth = 9_000;
+        let lines = lines(&cluster);
+        assert!(lines.len() <= 24, "{lines:#?}");
+        assert!(lines[4].starts_with("n150 ok"), "{lines:#?}");
+        assert_eq!(lines[7], "197 more nodes ok - - - 243,098 0 0 197");
+    }
+
+    #[test]
+    fn nodes_that_need_attention_come_first_and_many_dead_ones_share_a_row() {
+        for count in [2, 200] {
+            let mut cluster = fleet(count);
+            cluster.nodes.extend((0..12).map(|n| node(&format!("d{n}"), NodeState::Down, "why")));
+            cluster.nodes.push(node("sick", NodeState::Unwell, "NOK"));
+            let lines = lines(&cluster);
+            assert!(lines[4].starts_with("sick unhealthy"), "{lines:#?}");
+            assert_eq!(lines[5], "12 nodes down - - - - - - -");
+        }
+    }
+
+    #[test]
+    fn a_partition_has_one_advice_and_a_few_consequences_below_it() {
+        let trouble = |kind: Kind| Trouble::of_nodes(kind, Vec::new(), kind.tag().to_owned());
+        let consequence = |kind| Trouble { caused_by: Some(Kind::Split), ..trouble(kind) };
+        let mut cluster = fleet(3);
+        cluster.troubles.push(trouble(Kind::Split));
+        cluster.troubles.extend(vec![consequence(Kind::Replicas); 100]);
+        cluster.troubles.push(consequence(Kind::NoConsumer));
+        let blind = Disagreement { node: "n0".into(), about: "n1".into(), what: Mistake::Missing };
+        cluster.disagreements.push(blind);
+        let lines = lines(&cluster);
+        assert_eq!(lines[2..4], ["Likely consequences:", "- under-replicated"]);
+        assert_eq!(lines[7..10], ["- no consumer", "-json lists 96 more consequences.", ""]);
+        assert!(lines.iter().all(|line| !line.contains("does not see")), "{lines:#?}");
     }
 }

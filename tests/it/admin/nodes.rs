@@ -51,6 +51,11 @@ impl Nodes {
         Self::start_with(count, |_| {})
     }
 
+    /// The same, but a node of another cluster answers at the last node's address.
+    pub(super) fn with_foreign_node(count: usize) -> Self {
+        Self::start_with(count, |answers| answers[count - 1].report = report("foreign", 0))
+    }
+
     /// The same, but the first node does not know the last node's newest topic.
     pub(super) fn with_old_gossip(count: usize) -> Self {
         Self::start_with(count, |answers| {

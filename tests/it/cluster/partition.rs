@@ -324,7 +324,8 @@ fn split_and_heal() {
     let status = run_to_exit(status).stdout;
     assert!(status.starts_with("A network partition has split "), "{status}");
     let page = get(&nodes[0].http(), "/admin").expect("a page").text();
-    assert!(page.contains("A network partition has split "), "{page}");
+    // A node does not reach the other side, so it cannot know that those nodes still run.
+    assert!(page.contains("2 nodes are down or unreachable"), "{page}");
 
     for node in right.iter() {
         ip(&format!("link set c{} master whole", node.number));

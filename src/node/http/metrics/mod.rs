@@ -85,8 +85,9 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
         .add(&[("safety", &node.options.safety.to_string())], 1);
     let help = "The clock of this node, in seconds since the Unix epoch.";
     page.metric("grapevine_clock_seconds", help).add(&[], grapevine_clock::wall_ns() as f64 / 1e9);
-    let troubles = super::report::own_health(node).troubles.into_iter();
-    write_troubles(&mut page, troubles.map(|it| (it.kind, it.topic, it.channel)));
+    let health = super::report::own_health(node);
+    let troubles = health.troubles.iter().flat_map(|it| it.parts());
+    write_troubles(&mut page, troubles.map(|it| (it.kind, it.topic.clone(), it.channel.clone())));
     write_expiry(&mut page, &node.tls_files);
     topics::write(&mut page, registry, node.options.max_metrics_names, may_wait);
     topics::write_ages(&mut page, registry, node.options.max_metrics_names);

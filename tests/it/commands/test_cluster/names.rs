@@ -31,7 +31,7 @@ fn a_node_has_its_name_while_it_runs_is_cut_off_or_has_stopped() {
 
     cluster.run("partition n3");
     says(&cluster, "lookup t", " n1 n2 ");
-    says(&cluster, "status", "n1 does not see n3");
+    says(&cluster, "status", &format!("and [{named}]."));
 
     cluster.run("heal");
     cluster.run("stop n3");
