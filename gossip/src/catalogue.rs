@@ -38,7 +38,7 @@ pub use self::names::{INHERITED_MAX, NAMES_FILE_BYTES_MAX, StoredNames, Witness}
 pub(crate) use self::remote_state::HeadOf;
 pub use remote_state::RemoteState;
 
-/// Most keys kept in the node states of all owners that are down; about 64 MiB.
+/// Most keys kept in the node states of all owners that are down; about 40 MB.
 pub const DETACHED_KEYS_MAX: usize = 400_000;
 
 /// All node states that one node holds: its own, and a [`RemoteState`] for each other owner.

@@ -24,6 +24,7 @@
 //! - A member that is down is hidden, and its node state is kept for ten minutes. A member that
 //!   left is forgotten at once.
 //! - A durable name of a topic or channel stays until it is deleted, also without its node.
+//! - The view equals a rebuild from all node states (`catalogue/view_changes/tests.rs`).
 //! - Broadcasts may be lost. Comparing digests finds every difference.
 //!
 //! These tests hold the rules, whose codes are those of `simulations/rules.md`:

@@ -160,6 +160,7 @@ impl<H: Host> Executor<'_, H> {
             let topic = &chapter.topic;
             let writer = chapter.writer;
             info!(%topic, %writer, messages, "failover: serving the messages of another node");
+            self.host().messages_arrived(topic);
         }
         Ok(())
     }

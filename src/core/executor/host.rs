@@ -196,6 +196,9 @@ pub trait Host {
     /// Creates the channels that the cluster knows for a topic, if it lacks any.
     fn create_known_channels(&self, topic: &Arc<Self::Topic>);
 
+    /// Notes that a topic has got messages of another node, which consumers must find here now.
+    fn messages_arrived(&self, _topic: &TopicName) {}
+
     /// Saves channels that a topic has created for a chapter, and tells the cluster.
     fn channels_created(&self, topic: &Arc<Self::Topic>, channels: &[ChannelName]);
 

@@ -341,6 +341,31 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "takes many seconds"]
+    async fn long_run_a_registration_without_room_gets_an_error_until_there_is_room_again() {
+        let mut peer = peer().await;
+        answers(&mut peer, &identify(IDENTIFY));
+        let other = peer.handle.write(|registrar| {
+            let other = registrar.producer_connected(own("1.2.1"));
+            (0..).find(|it| {
+                !registrar.try_register(other, "t", Some(&format!("{it:054}#ephemeral")))
+            });
+            other
+        });
+        let longest = format!("REGISTER {0} {0}\nPING\n", "x".repeat(64));
+        let (said, end) = answers(&mut peer, longest.as_bytes());
+        assert!(said[0].starts_with("E_INVALID REGISTER failed: too many"), "{said:?}");
+        assert_eq!((said[1].as_str(), end), ("OK", None));
+        assert!(peer.handle.room_troubles()[0].contains("refuses registrations"));
+
+        peer.handle.write(|registrar| registrar.producer_gone(other));
+        assert_eq!(answers(&mut peer, b"PING\n").1.as_deref(), Some("closed"));
+        let handle = peer.handle.clone();
+        drop(peer);
+        assert_eq!(handle.room_troubles(), [""; 0]);
+    }
+
+    #[tokio::test]
     async fn a_producer_is_in_the_view_from_register_until_its_connection_ends() {
         let mut peer = peer().await;
         let view = peer.handle.view();

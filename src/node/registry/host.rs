@@ -194,6 +194,10 @@ impl Host for Registry {
         topic.channels().create_known();
     }
 
+    fn messages_arrived(&self, topic: &TopicName) {
+        self.cluster.handle().topic_got_messages(topic);
+    }
+
     fn channels_created(&self, topic: &Arc<Topic>, channels: &[ChannelName]) {
         topic.channels().announce_created(channels);
     }

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
-use crate::support::{Cluster, FixedPorts, Nsqd, eventually, for_a_while, get, put_pipe};
+use crate::support::{Cluster, FixedPorts, Nsqd, eventually, for_a_while, get, post, put_pipe};
 
 #[test]
 fn any_node_answers_lookup_for_topics_of_all_nodes() {
@@ -39,6 +39,41 @@ fn a_deleted_topic_is_gone_everywhere_and_stays_gone() {
             lookup.status == 404 || lookup.json()["producers"] == serde_json::json!([])
         })
     });
+}
+
+#[test]
+fn a_topic_that_a_lookup_port_has_deleted_comes_back_with_a_publish_or_a_failover() {
+    let mut cluster = Cluster::with(2, &["-replicas=2"]);
+    for node in &cluster.nodes {
+        node.create_channel("t", "c");
+    }
+    cluster.wait_for_lookup("t", &[0, 1], &[0, 1]);
+    let deletion = post(&cluster.nodes[1].lookup_http(), "/topic/delete?topic=t", b"");
+    assert_eq!(deletion.unwrap().status, 200);
+    cluster.wait_for_lookup("t", &[0, 1], &[]);
+
+    cluster.nodes[0].post_ok("/pub?topic=t", b"new");
+    cluster.wait_for_lookup("t", &[0, 1], &[0]);
+    assert_eq!(cluster.nodes[1].get("/channels?topic=t").json()["channels"][0], "c");
+
+    assert!(cluster.nodes[0].terminate().success());
+    cluster.wait_for_lookup("t", &[1], &[1]);
+}
+
+#[test]
+fn a_node_is_not_ready_while_it_waits_for_the_clusters_topics() {
+    let seed = Nsqd::start(&[]);
+    seed.create_channel("t", "c");
+    seed.freeze();
+    let mut node = Nsqd::prepare(&["-init-grace=1h"]);
+    node.set_seeds(vec![seed.gossip()]);
+    node.launch();
+    let probes =
+        || [node.http(), node.lookup_http()].map(|port| get(&port, "/health/ready").unwrap());
+    eventually("the node has started", || probes().iter().all(|it| it.text().contains("JOINING")));
+    seed.thaw();
+    eventually("the node is ready", || probes().iter().all(|it| it.status == 200));
+    assert_eq!(node.get("/lookup?topic=t").status, 200);
 }
 
 #[test]
