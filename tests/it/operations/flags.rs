@@ -174,3 +174,12 @@ fn an_empty_address_turns_a_listener_off() {
     assert!(std::net::TcpStream::connect(node.lookup_http()).is_err());
     assert_eq!(node.get("/nodes").status, 200, "the same answers are on the HTTP address");
 }
+
+#[test]
+fn the_shipped_configuration_of_a_fleet_is_valid() {
+    let data = TempDir::new().unwrap();
+    let data_path = format!("-data-path={}", data.path().display());
+    let config = concat!("-config=", env!("CARGO_MANIFEST_DIR"), "/deploy/fleet.toml");
+    let outcome = run(&[config, &data_path, "-check-config"]);
+    assert_eq!(outcome.code, Some(0), "{outcome:?}");
+}
