@@ -25,7 +25,7 @@ jobs:
           - bench measurements upgrade
           - suites busy
           - power what_if engines
-          - chaos homes long_jobs limits alarms
+          - chaos fleet homes long_jobs limits alarms
           - hundred thousand report
           - swarm
     runs-on: ubuntu-24.04

@@ -1,4 +1,4 @@
-"""What the command lines of `run`, `damage` and `replace-all` have in common."""
+"""What the command lines of `run`, `damage`, `replace-all` and `fleet` have in common."""
 
 import argparse
 import random

@@ -24,11 +24,22 @@ def enter_own_namespaces() -> None:
 
 def enter_own_network() -> None:
     """Gives this process a network that ends with it. That needs no root, but the process cannot mount disks then."""
+    _unshare_as_user(CLONE_NEWNET)
+    _become_router()
+
+
+def enter_own_loopback() -> None:
+    """Gives this process a network with only loopback, and mounts that can replace files. That needs no root."""
+    _unshare_as_user(CLONE_NEWNET | CLONE_NEWNS)
+    subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+
+
+def _unshare_as_user(namespaces: int) -> None:
     maps = {"setgroups": "deny", "uid_map": f"0 {os.geteuid()} 1", "gid_map": f"0 {os.getegid()} 1"}
-    _unshare(CLONE_NEWUSER | CLONE_NEWNET, "user and network namespaces")
+    _unshare(CLONE_NEWUSER | namespaces, "user and network namespaces")
     for name, text in maps.items():
         Path("/proc/self", name).write_text(text)
-    _become_router()
 
 
 def _unshare(namespaces: int, needs: str) -> None:
