@@ -87,6 +87,9 @@ pub struct Config {
     pub inactive_producer_timeout: Duration,
     /// `--tombstone-lifetime`.
     pub tombstone_lifetime: Duration,
+    /// `--forget-after`: for how long the others list this node when it is down. `None`: each
+    /// of them uses its own time.
+    pub forget_after: Option<Duration>,
 }
 
 impl Default for Config {
@@ -105,6 +108,7 @@ impl Default for Config {
             producer: Producer::default(),
             inactive_producer_timeout: Duration::from_secs(45),
             tombstone_lifetime: Duration::from_secs(45),
+            forget_after: None,
         }
     }
 }
@@ -158,6 +162,9 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     let mut cluster = Cluster::new(boot, now_since(started));
     cluster.keep_view();
     cluster.restore(state.cluster(), config.has_topics);
+    if let Some(forget_after) = config.forget_after {
+        cluster.set_forget_after(forget_after);
+    }
     if let Some(keys) = config.keys {
         cluster.set_keys(now_since(started), keys, rand::random());
     }

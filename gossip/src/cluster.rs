@@ -15,6 +15,7 @@
 //! | `catch_up` | what a starting node has yet to learn |
 //! | `id_state` | the id of the cluster |
 //! | `sync_schedule`, `pulls` | when to compare with a member, and requests without an answer |
+//! | `announcements` | the requests for the `forget_after` of members |
 //! | `envelopes` | keys, and the numbers of envelopes |
 //! | `inheritance` | the wait for an heir or a witness of names |
 //! | `strangers`, `refusal_log`, `stalls` | rate limits, and streams that do not finish |
@@ -22,6 +23,7 @@
 //! The other files have the steps that need several of these: `datagrams`, `streams`, `compare`,
 //! `join`, `epochs`, `cluster_id`, `names`, `keys`, `versions`, `periodic` and `troubles`.
 
+mod announcements;
 mod batch;
 mod catch_up;
 mod cluster_id;
@@ -65,6 +67,7 @@ use crate::counters::COUNTERS;
 use crate::identity::{ClusterId, Identity};
 use crate::membership::{Change, Membership};
 use crate::registrar::{Producers, Registrar};
+use announcements::RequestsForDown;
 use catch_up::CatchUp;
 use envelopes::Envelopes;
 use id_state::IdState;
@@ -249,6 +252,7 @@ pub struct Cluster {
     inheritance: Inheritance,
     envelopes: Envelopes,
     refusals: RefusalLog,
+    requests_for_down: RequestsForDown,
     /// The processes that were declared down because their port refused connections.
     crashed: BTreeSet<Identity>,
 
@@ -298,6 +302,7 @@ impl Cluster {
             boot,
             envelopes,
             refusals: RefusalLog::default(),
+            requests_for_down: RequestsForDown::default(),
             crashed: BTreeSet::new(),
 
             rng,
@@ -486,6 +491,7 @@ impl Cluster {
                         self.catalogue.forget(id.node);
                     } else {
                         self.catalogue.member_down(id.node, now);
+                        self.ask_about_down_member(&id);
                     }
                     self.event(ClusterEvent::MemberDown(id));
                 }

@@ -44,6 +44,9 @@ pub struct Timings {
     pub detached_retention: Duration,
 }
 
+/// The default of `-forget-after`.
+pub const FORGET_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
+
 /// How often a node checks whether its machine still has the address that it advertises.
 pub const ADDRESS_CHECK_PERIOD: Duration = Duration::from_secs(2);
 

@@ -25,8 +25,12 @@ pub use self::datagram::{WINDOW_COUNTERS, Window};
 pub use self::keyring::TAG_BYTES;
 pub use keyring::{KEY_BYTES, KEYS_MAX, Key, Keyring, KeyringError};
 
-/// Version of the wire format, envelope and body. A node announces it in its record.
+/// Version of the wire format, envelope and body, in the envelopes that a node writes.
 pub const WIRE_VERSION: u8 = 4;
+
+/// The newest version that a node opens, and announces in its record. It only adds the messages
+/// about `forget_after`. These go to no member with a lower version, and need no other envelope.
+pub const ANNOUNCEMENTS_VERSION: u8 = 5;
 
 /// The version in the header of a call to join, and the lowest one that a node opens.
 ///
@@ -168,7 +172,7 @@ impl EnvelopeCodec {
         let hash = hasher.finish();
         let [a, b, c, d, ..] = hash.to_be_bytes();
         let cluster = [a, b, c, d];
-        let format = WireFormat { cluster, version: WIRE_VERSION, newest: WIRE_VERSION };
+        let format = WireFormat { cluster, version: WIRE_VERSION, newest: ANNOUNCEMENTS_VERSION };
         Self { cluster: hash, format }
     }
 

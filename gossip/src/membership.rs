@@ -13,6 +13,7 @@
 //!   large, and goes to any address that the question names.
 //! - The reply to an unknown sender has no more bytes than its packet (see `guard`).
 
+mod absences;
 mod changes;
 mod checks;
 mod effects;
@@ -35,13 +36,14 @@ use crate::codec::SwimCodec;
 use crate::config::Timings;
 use crate::identity::Identity;
 use crate::keyed::hash_words;
-use crate::message::{Liveness, MemberState};
+use crate::message::{Announcement, Liveness, MemberState};
 use changes::{KnownMembers, STATES_FEW};
 use checks::{Cause, Checks};
 use effects::{Effects, log_refusal};
 use paths::Paths;
 use verdicts::Sampling;
 
+pub use self::absences::Absences;
 pub use self::guard::SwimRefusal;
 pub use self::packets::Packets;
 
@@ -80,6 +82,7 @@ pub struct Membership {
     active_hash: u64,
     /// Nodes that left, each with its epoch.
     left: BTreeMap<NodeId, u64>,
+    absences: Absences,
     changes: Vec<Change>,
     /// foca's gossip timer, while there is nothing to broadcast. If it ran, it would wake an idle
     /// node ten times a second.
@@ -118,6 +121,7 @@ impl Membership {
             active: BTreeMap::new(),
             active_hash: 0,
             left: BTreeMap::new(),
+            absences: Absences::default(),
             changes: Vec::new(),
             parked_gossip: None,
             timings: timings.clone(),
@@ -161,6 +165,7 @@ impl Membership {
     pub fn knows(&self, node: NodeId) -> bool {
         self.active.contains_key(&node)
             || self.left.contains_key(&node)
+            || self.absences.last_process(node).is_some()
             || self.foca.iter_membership_state().any(|member| member.id().node == node)
     }
 
@@ -168,6 +173,35 @@ impl Membership {
     #[inline]
     pub fn left(&self) -> &BTreeMap<NodeId, u64> {
         &self.left
+    }
+
+    /// For how long members have been down, and when they are forgotten.
+    pub const fn absences(&self) -> &Absences {
+        &self.absences
+    }
+
+    pub(crate) const fn absences_mut(&mut self) -> &mut Absences {
+        &mut self.absences
+    }
+
+    /// Takes what another member knows of the times after which members are forgotten.
+    pub(crate) fn take_announcements(&mut self, now: Moment, all: &[Announcement]) {
+        for &Announcement { member, forget_after, down_for } in all {
+            let has_left = self.left.get(&member.node).is_some_and(|&it| it >= member.epoch);
+            if has_left || member.node == self.me().node || self.is_epoch_jump(&member) {
+                continue;
+            }
+            let me = self.me();
+            let mut running = self.active.values().chain([&me]);
+            if let Some(down_for) = down_for
+                && !running.any(|it| it.node == member.node || it.addr == member.addr)
+            {
+                self.absences.note_reported(now, member, down_for);
+            }
+            if self.knows(member.node) {
+                self.absences.note_announced(&member, forget_after);
+            }
+        }
     }
 
     /// Fires every timer that is due.
@@ -198,6 +232,7 @@ impl Membership {
             let members = self.foca.iter_membership_state().map(Member::id);
             let identity = members.copied().find(|id| effects::dead_member_key(id) == dead);
             let Some(identity) = identity else { continue };
+            self.absences.note_dropped(&identity);
             let removed = self.foca.handle_timer(Timer::RemoveDown(identity), &mut self.effects);
             log_refusal("failure detector timer", removed);
         }
@@ -215,6 +250,10 @@ impl Membership {
             self.renewals.pop_front();
         }
         self.paths.retain(|node| self.active.contains_key(node));
+        for member in self.down_in_foca() {
+            self.absences.note_down(now, member);
+        }
+        self.absences.expire(now, &self.active);
     }
 
     /// Applies members that an unnamed node lists; see [`apply_from`](Self::apply_from).
@@ -331,8 +370,12 @@ impl Membership {
         let active = self.active.get(&node).copied();
         if self.left.len() >= MEMBERS_MAX && !self.left.contains_key(&node) {
             // Epochs are times, so the lowest one left the cluster longest ago.
-            let oldest = self.left.iter().min_by_key(|(_, epoch)| **epoch).map(|(node, _)| *node);
-            oldest.and_then(|oldest| self.left.remove(&oldest));
+            let oldest = self.left.iter().map(|(node, epoch)| (*epoch, *node)).min();
+            // Otherwise two full tables would swap their oldest entries for ever.
+            if oldest > Some((epoch, node)) && !self.knows(node) {
+                return false;
+            }
+            oldest.and_then(|(_, oldest)| self.left.remove(&oldest));
             self.view_hash.set(None);
         }
         if active.is_none() {
@@ -342,6 +385,7 @@ impl Membership {
             self.declare_down(now, identity);
         }
         self.left.insert(node, epoch);
+        self.absences.note_left(node, epoch);
         self.view_hash.set(None);
         true
     }
@@ -390,8 +434,16 @@ impl Membership {
         self.foca.iter_membership_state().len()
     }
 
-    /// Other members that are down, did not leave, and are not back under another address.
+    /// Other members that are down, did not leave, are not back under another address, and are not
+    /// forgotten.
     pub fn down(&self) -> Vec<Identity> {
+        let mut down = self.down_in_foca();
+        down.retain(|member| !self.absences.is_forgotten(member));
+        down.extend(self.absences.dropped());
+        down
+    }
+
+    fn down_in_foca(&self) -> Vec<Identity> {
         // Usually no member is down. This check saves reading all members from cold memory.
         if self.foca.num_members() == self.known_count() {
             return Vec::new();

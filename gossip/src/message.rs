@@ -1,5 +1,7 @@
 //! The messages between nodes: datagrams and stream frames.
 
+use std::time::Duration;
+
 use foca::{Codec, Header, Member, State};
 
 use crate::NodeId;
@@ -21,6 +23,12 @@ pub const HEADS_MAX: usize = 40;
 
 /// Most writes in one datagram's delta.
 pub const DELTA_OPS_MAX: usize = 64;
+
+/// Most announcements in one datagram. Each has at most 74 bytes.
+pub const ANNOUNCEMENTS_MAX: usize = 15;
+
+/// Most members in one request for announcements.
+pub const ASKED_MEMBERS_MAX: usize = 64;
 
 /// The body of a datagram: a packet of the failure detector, a message, or both. A digest goes with
 /// a probe, so that an idle node sends and receives fewer datagrams.
@@ -75,6 +83,28 @@ impl OwnedDelta {
     }
 }
 
+/// The `forget_after` of a member.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
+pub enum ForgetAfter {
+    /// The sender has not heard it. Release 0.5.0 announces nothing.
+    Unknown,
+    /// The member has no such setting, like an nsqlookupd. Each node uses its own.
+    Unset,
+    /// The member's own time.
+    Set(Duration),
+}
+
+/// What the sender knows of the time after which a member is forgotten.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
+pub struct Announcement {
+    /// The member.
+    pub member: Identity,
+    /// What it has announced.
+    pub forget_after: ForgetAfter,
+    /// For how long it has been down, if it is.
+    pub down_for: Option<Duration>,
+}
+
 /// A datagram other than the failure detector's.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub enum Message {
@@ -106,9 +136,24 @@ pub enum Message {
     Leave(Identity),
     /// A request to the owner of a node state.
     ChangeRequest(ChangeRequest),
+    /// Asks for [`Message::Announcements`]. Only for members that speak
+    /// [`ANNOUNCEMENTS_VERSION`](crate::envelope::ANNOUNCEMENTS_VERSION).
+    AskAnnouncements {
+        /// The members whose `forget_after` the sender lacks.
+        members: Vec<NodeId>,
+        /// Whether it also wants all members that are down and not forgotten.
+        with_down: bool,
+    },
+    /// The answer.
+    Announcements(Vec<Announcement>),
 }
 
 impl Message {
+    /// Whether a [`Frame::Message`] may carry it.
+    pub(crate) const fn may_go_by_stream(&self) -> bool {
+        !matches!(self, Self::Deltas(_) | Self::Heads { .. } | Self::Pull(_) | Self::Digest { .. })
+    }
+
     /// Whether no list is longer than a correct sender makes it.
     pub fn is_bounded(&self) -> bool {
         match self {
@@ -122,6 +167,8 @@ impl Message {
             Self::Digest { buckets, .. } => {
                 buckets.len() <= BUCKETS_MAX && buckets.len().is_power_of_two()
             }
+            Self::AskAnnouncements { members, .. } => members.len() <= ASKED_MEMBERS_MAX,
+            Self::Announcements(all) => all.len() <= ANNOUNCEMENTS_MAX,
             Self::Leave(_) | Self::ChangeRequest(_) => true,
         }
     }
@@ -235,8 +282,8 @@ pub enum Frame {
     },
     /// The end of the sender's turn.
     End,
-    /// A change request or a leave message for a member that datagrams may not reach. It is sent in
-    /// a pull of its own, besides the datagram.
+    /// A change request, a leave or a message about announcements, for a member that datagrams may
+    /// not reach. It is sent in a pull of its own, besides the datagram.
     Message(Message),
 }
 
@@ -275,6 +322,8 @@ pub fn describe(datagram: &[u8]) -> &'static str {
         (None, Some(Message::Digest { .. })) => "digest",
         (None, Some(Message::Leave(_))) => "leave",
         (None, Some(Message::ChangeRequest(_))) => "wish",
+        (None, Some(Message::AskAnnouncements { .. })) => "ask-announcements",
+        (None, Some(Message::Announcements(_))) => "announcements",
         (None, None) => "junk",
     }
 }

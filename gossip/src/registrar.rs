@@ -23,7 +23,7 @@ use grapevine_protocol::{Moment, is_ephemeral};
 use crate::catalogue::Catalogue;
 use crate::change_request::{Audience, ChangeKind, ChangeRequest};
 use crate::cluster::ClusterTime;
-use crate::envelope::WIRE_VERSION;
+use crate::envelope::ANNOUNCEMENTS_VERSION;
 use crate::node_state::{Key, ProducerId, Quota, Value};
 use crate::producer::{KeyIds, Producer, ProducerRecord};
 
@@ -51,7 +51,14 @@ impl Producers {
     pub(crate) fn new(inactive_after: Duration) -> Self {
         let seen = BTreeMap::new();
         let keys = KeyIds::default();
-        Self { next: 1, seen, refused: BTreeMap::new(), inactive_after, keys, wire: WIRE_VERSION }
+        Self {
+            next: 1,
+            seen,
+            refused: BTreeMap::new(),
+            inactive_after,
+            keys,
+            wire: ANNOUNCEMENTS_VERSION,
+        }
     }
 
     /// The number of nsqds that are connected, and have had a registration refused.

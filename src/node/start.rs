@@ -159,6 +159,7 @@ async fn join(
         is_restored: data_path.is_backup(),
         inactive_producer_timeout: options.inactive_producer_timeout,
         tombstone_lifetime: options.tombstone_lifetime,
+        forget_after: Some(options.forget_after),
     };
     let gossip = membership.start(&mut listeners.conflicts).await?;
     listeners.conflicts.report(!options.gossip.seed_addresses.is_empty());

@@ -14,6 +14,7 @@ use crate::catalogue::Catalogue;
 use crate::cluster::{Cluster, ClusterTime};
 use crate::envelope::{KEY_BYTES, Keyring};
 use crate::identity::ClusterId;
+use crate::membership::Absences;
 use crate::message::Liveness;
 use crate::node_state::ProducerId;
 use crate::producer::{Producer, ProducerRecord};
@@ -234,25 +235,25 @@ impl Handle {
         records.any(|record| record.producer.cmp_address(producer).is_eq())
     }
 
-    /// Members that are alive, suspected or down, this node first. Members that left are not
-    /// included. One that is too old counts as down, even while other members can reach it.
+    /// Members that are alive, suspected or down, this node first. Members that have left or are
+    /// forgotten are not included. One that is too old counts as down, even while others reach it.
     pub fn members(&self) -> Vec<Member> {
         let cluster = self.shared.cluster.lock();
         let membership = cluster.membership();
         let catalogue = cluster.catalogue();
-        let down = membership.down();
-        let members = membership.states().into_iter().filter_map(|member| {
-            let identity = member.identity;
+        let active = membership.states().into_iter().filter(|it| it.liveness != Liveness::Down);
+        let active = active.map(|it| (it.identity, it.liveness));
+        let down = membership.down().into_iter().map(|identity| (identity, Liveness::Down));
+        let members = active.chain(down).map(|(identity, liveness)| {
             let is_refused = cluster.is_older_process(identity.node, identity.epoch);
-            let state = match member.liveness {
+            let state = match liveness {
                 Liveness::Alive | Liveness::Suspect if is_refused => MemberState::Down,
                 Liveness::Alive => MemberState::Alive,
                 Liveness::Suspect => MemberState::Suspect,
-                Liveness::Down if down.contains(&identity) => MemberState::Down,
-                Liveness::Down => return None,
+                Liveness::Down => MemberState::Down,
             };
             let node_state = catalogue.node_state(identity.node);
-            Some(Member {
+            Member {
                 node: identity.node,
                 address: identity.addr,
                 state,
@@ -261,7 +262,7 @@ impl Handle {
                 record: node_state
                     .and_then(|node_state| node_state.record(ProducerId::NSQD))
                     .cloned(),
-            })
+            }
         });
         members.collect()
     }
@@ -269,6 +270,16 @@ impl Handle {
     /// See [`Cluster::older_nodes`].
     pub fn older_nodes(&self) -> Vec<NodeId> {
         self.shared.cluster.lock().older_nodes().collect()
+    }
+
+    /// Reads for how long members have been down, and when they are forgotten.
+    pub fn absences<T>(&self, read: impl FnOnce(&Absences) -> T) -> T {
+        read(self.shared.cluster.lock().membership().absences())
+    }
+
+    /// See [`Cluster::take_forgotten`].
+    pub fn take_forgotten(&self) -> Vec<crate::identity::Identity> {
+        self.shared.cluster.lock().take_forgotten()
     }
 
     /// See [`Cluster::check_member`].

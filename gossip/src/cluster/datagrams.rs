@@ -145,6 +145,10 @@ impl Cluster {
                     self.learn_left(now, identity.node, identity.epoch);
                 }
             }
+            Message::AskAnnouncements { members, with_down } => {
+                self.answer_with_announcements(now, peer, &members, with_down);
+            }
+            Message::Announcements(all) => self.membership.take_announcements(now, &all),
             Message::ChangeRequest(change_request) => {
                 let before = self.catalogue.own().ver;
                 if self.catalogue.fulfil(&change_request, now) {
@@ -305,6 +309,7 @@ impl Cluster {
     /// their members. Returns `false` if `node` is not down.
     pub fn forget(&mut self, now: Moment, node: NodeId) -> bool {
         let down = self.membership.down().into_iter().filter(|id| id.node == node);
+        let down = down.chain(self.membership.absences().last_process(node));
         let Some(epoch) = down.map(|id| id.epoch).max() else { return false };
         self.learn_left(now, node, epoch);
         self.after_input(now);

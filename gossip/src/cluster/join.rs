@@ -29,6 +29,7 @@ impl Cluster {
             && self.join.peers().is_empty()
             && self.membership.active().is_empty()
             && self.membership.down().is_empty()
+            && self.membership.absences().addresses_to_call().is_empty()
             && self.membership.left().is_empty()
     }
 
@@ -39,8 +40,10 @@ impl Cluster {
         me.addr.set_port(port);
         self.boot.addr.set_port(port);
         let rng = Xoshiro256PlusPlus::seed_from_u64(self.rng.random());
+        let forget_after = self.membership.absences().own_forget_after();
         self.membership =
             Membership::new(me, &self.boot.timings, self.envelopes.codec().hash_key(), rng);
+        self.membership.absences_mut().set_own_forget_after(forget_after);
     }
 
     /// Starts a round: looks up the seeds, then calls one address after the other. Members of the

@@ -37,6 +37,9 @@ const PEERS_PERIOD: Duration = Duration::from_secs(30);
 /// The same period while no list is stored yet.
 const FIRST_PEERS_PERIOD: Duration = Duration::from_secs(2);
 
+/// If members that are down would take all calls, forgotten ones get one in this many.
+const FORGOTTEN_TURN: u32 = 8;
+
 /// Most members stored for the next start.
 const PEERS_MAX: usize = 64;
 
@@ -176,6 +179,7 @@ impl Cluster {
             self.periodic.next_reconnect = at + self.boot.timings.reconnect_period;
             self.reconnect(at);
         }
+        self.ask_for_announcements(at);
         self.hurry_if_alone(at);
         self.draw_id_if_due(at);
         self.log_older_nodes();
@@ -197,11 +201,31 @@ impl Cluster {
         let down = self.membership.down();
         let alive = self.membership.active().len() + 1;
         if down.is_empty() || self.rng.random_range(0..alive) >= down.len() {
+            self.call_forgotten(now);
+            return;
+        }
+        if self.rng.random_ratio(1, FORGOTTEN_TURN) && self.call_forgotten(now) {
             return;
         }
         let at = self.rng.random_range(0..down.len());
         sometimes!("reconnect");
         self.open_exchange(now, down[at].addr, Purpose::Sync);
+    }
+
+    /// Calls a forgotten member, which may only be beyond a partition. Its side may have no seed
+    /// that runs. Returns whether there was a call.
+    fn call_forgotten(&mut self, now: Moment) -> bool {
+        let forgotten = self.membership.absences().addresses_to_call();
+        let alive = self.membership.active().len() + 1;
+        if forgotten.is_empty() || self.rng.random_range(0..alive) >= forgotten.len() {
+            return false;
+        }
+        // Most addresses of a fleet are gone for good, so the latest ones get half of the calls.
+        let latest = forgotten.len().min(alive);
+        let among = if self.rng.random() { latest } else { forgotten.len() };
+        let at = self.rng.random_range(0..among);
+        self.open_exchange(now, forgotten[at], Purpose::Sync);
+        true
     }
 
     /// Compares everything with a member whose view differs, but not too often. Returns whether

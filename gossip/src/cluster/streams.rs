@@ -352,7 +352,7 @@ impl Cluster {
                 return self.take_part(now, id, owner, part, is_last);
             }
             Frame::End => self.take_end(now, id, peer),
-            Frame::Message(message @ (Message::ChangeRequest(_) | Message::Leave(_))) => {
+            Frame::Message(message) if message.may_go_by_stream() => {
                 let sender = Sender { node: peer.node, epoch: peer.epoch, counter: 0 };
                 self.handle_message_from(now, sender, message);
             }

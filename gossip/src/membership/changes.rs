@@ -118,6 +118,7 @@ impl Membership {
         for id in came {
             self.active.insert(id.node, id);
             self.active_hash ^= self.hash_of(&id);
+            self.absences.note_up(&id);
             self.changes.push(Change::Up(id));
         }
         debug_assert!(
@@ -178,6 +179,7 @@ impl Membership {
             let old = self.active.insert(node, id);
             if old != Some(id) {
                 self.active_hash ^= self.hash_of(&id) ^ old.map_or(0, |old| self.hash_of(&old));
+                self.absences.note_up(&id);
                 self.changes.push(Change::Up(id));
             }
         }

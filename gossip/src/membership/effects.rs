@@ -20,6 +20,15 @@ use crate::identity::Identity;
 /// Most members whose refused connections are remembered. Fewer than this can be probed by stream.
 const REFUSED_MAX: usize = 64;
 
+/// For how long foca has a member that is down. Dropping the dead early makes broadcasts about them
+/// endless (caio/foca#19). The list of members goes by `forget_after` instead (see `absences`).
+const DEAD_KEPT: Duration = Duration::from_secs(24 * 3600);
+
+/// foca searches all members for each update, and streams carry them all. So beyond this many dead
+/// ones, the oldest are kept only for the shorter time.
+const DEAD_MANY: usize = 512;
+const DEAD_KEPT_MIN: Duration = Duration::from_secs(600);
+
 /// The order of timers that are due together, which is the same as in foca.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum TimerKind {
@@ -50,7 +59,7 @@ pub(super) struct Effects {
     /// grew in a partition would cycle through cold memory.
     timers: Vec<(TimerKey, Timer<Identity>)>,
     timer_count: u64,
-    /// When to forget each member that is down, in order: a day after its death. In a partition
+    /// When foca drops each member that is down, in order: a day after its death. In a partition
     /// half of the cluster is down, and full timers would need most of the memory.
     dead_members: VecDeque<(Moment, u64)>,
     /// Whether this node or a member changed.
@@ -184,9 +193,10 @@ impl Effects {
         self.timers.pop_if(|(key, _)| key.due <= now).map(|(_, timer)| timer)
     }
 
-    /// Takes the [`dead_member_key`] of the next member that is due to be forgotten.
+    /// Takes the [`dead_member_key`] of the next member that foca is due to drop.
     pub(super) fn next_removal(&mut self) -> Option<u64> {
-        let now = self.now;
+        let is_crowded = self.dead_members.len() > DEAD_MANY;
+        let now = if is_crowded { self.now + (DEAD_KEPT - DEAD_KEPT_MIN) } else { self.now };
         let (_, dead) = self.dead_members.pop_front_if(|&mut (at, _)| at <= now)?;
         Some(dead)
     }
@@ -336,8 +346,7 @@ pub(super) fn foca_config(timings: &Timings) -> foca::Config {
         num_indirect_probes: three,
         max_transmissions: NonZeroU8::new(transmissions_max()).expect("neither is 0"),
         suspect_to_down_after: timings.suspicion,
-        // Forgetting the dead early makes broadcasts about them endless (caio/foca#19).
-        remove_down_after: Some(Duration::from_secs(24 * 3600)),
+        remove_down_after: Some(DEAD_KEPT),
         max_packet_size: NonZeroUsize::new(SWIM_BYTES_MAX).expect("1176 is not 0"),
         notify_down_members: true,
         periodic_announce: None,

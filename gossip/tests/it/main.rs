@@ -6,6 +6,7 @@ mod agents;
 mod audit;
 mod clusters;
 mod encryption;
+mod forget;
 mod join;
 mod limits;
 mod model;

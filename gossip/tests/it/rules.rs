@@ -425,7 +425,7 @@ fn at_most_64_members_are_remembered_for_the_next_start_and_not_all_the_time() {
 }
 
 #[test]
-fn a_member_that_is_down_is_forgotten_after_a_day() {
+fn the_failure_detector_drops_a_member_that_is_down_after_a_day() {
     let mut members = membership();
     let at = |seconds: u64| Moment(seconds * SECOND);
     members.apply(at(1), &[alive(identity(2, 9, 2)), alive(identity(3, 9, 3))], false);

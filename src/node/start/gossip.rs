@@ -44,6 +44,7 @@ pub(crate) struct Membership<'a> {
     pub(crate) is_restored: bool,
     pub(crate) inactive_producer_timeout: Duration,
     pub(crate) tombstone_lifetime: Duration,
+    pub(crate) forget_after: Option<Duration>,
 }
 
 impl Membership<'_> {
@@ -76,6 +77,7 @@ impl Membership<'_> {
             producer: Producer::default(),
             inactive_producer_timeout: self.inactive_producer_timeout,
             tombstone_lifetime: self.tombstone_lifetime,
+            forget_after: self.forget_after,
         };
         if bind.is_some() && !config.seeds.is_empty() && config.cluster_name == DEFAULT_CLUSTER {
             warn!(

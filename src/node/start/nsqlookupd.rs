@@ -121,6 +121,7 @@ fn membership(options: &LookupdOptions) -> Membership<'_> {
         is_restored: false,
         inactive_producer_timeout: options.inactive_producer_timeout,
         tombstone_lifetime: options.tombstone_lifetime,
+        forget_after: None,
     }
 }
 

@@ -1,0 +1,133 @@
+//! Finds out the `forget_after` of each member, and which members died before this node joined.
+//!
+//! Release 0.5.0 relays node states, and could not decode a new field in them. So a node asks for
+//! what it lacks, and only members whose record has [`ANNOUNCEMENTS_VERSION`]. Any such member
+//! answers for the others too. Nothing is sent while nothing is missing.
+
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
+use rand::RngExt;
+
+use super::Cluster;
+use crate::NodeId;
+use crate::envelope::ANNOUNCEMENTS_VERSION;
+use crate::identity::Identity;
+use crate::message::{ANNOUNCEMENTS_MAX, ASKED_MEMBERS_MAX, Announcement, ForgetAfter, Message};
+use crate::node_state::ProducerId;
+
+/// How often a node asks for the members that are down, since a datagram may be dropped.
+const REQUESTS_FOR_DOWN: u32 = 3;
+
+/// Most members that are down in one answer. They take 35 datagrams.
+const DOWN_MEMBERS_MAX: usize = 512;
+
+/// How often this node will still ask for the members that are down.
+#[derive(Debug)]
+pub(super) struct RequestsForDown(u32);
+
+impl Default for RequestsForDown {
+    fn default() -> Self {
+        Self(REQUESTS_FOR_DOWN)
+    }
+}
+
+impl Cluster {
+    /// Sets the time after which the others forget this node if it is down. Call this before the
+    /// first input. Without it, each of them uses its own time.
+    pub fn set_forget_after(&mut self, forget_after: Duration) {
+        self.membership.absences_mut().set_own_forget_after(ForgetAfter::Set(forget_after));
+    }
+
+    /// The members that have been down for their `forget_after`, since the last call.
+    pub fn take_forgotten(&mut self) -> Vec<Identity> {
+        self.membership.absences_mut().take_forgotten()
+    }
+
+    /// Notes that a member is down. If it died before it could answer, others may know its time.
+    pub(super) fn ask_about_down_member(&mut self, member: &Identity) {
+        if !self.membership.absences().has_announced(member) {
+            self.requests_for_down = RequestsForDown::default();
+        }
+    }
+
+    fn takes_announcements(&self, member: &Identity) -> bool {
+        let node_state = self.catalogue.node_state(member.node);
+        let node_state = node_state.filter(|it| it.epoch == member.epoch);
+        let record = node_state.and_then(|it| it.record(ProducerId::NSQD));
+        record.is_some_and(|record| record.wire >= ANNOUNCEMENTS_VERSION)
+    }
+
+    /// Asks one member for what is missing. Runs once a second.
+    pub(super) fn ask_for_announcements(&mut self, now: Moment) {
+        let absences = self.membership.absences();
+        let active = self.membership.active().values();
+        let missing = active.filter(|it| !absences.has_announced(it));
+        let missing = Vec::from_iter(missing.filter(|it| self.takes_announcements(it)).copied());
+        let with_down = self.requests_for_down.0 > 0;
+        if missing.is_empty() && !with_down {
+            return;
+        }
+
+        // A new member is the only one that knows its time. But it may be out of this node's reach,
+        // and only earlier members know who is down. So another member is asked as well.
+        let all = self.membership.active().values().filter(|it| self.takes_announcements(it));
+        let all = Vec::from_iter(all.copied());
+        let mut members = Vec::from_iter(missing.iter().map(|it| it.node).take(ASKED_MEMBERS_MAX));
+        // The other members may not have noticed these deaths yet.
+        let down = absences.awaited().filter(|it| with_down && !absences.has_announced(it));
+        members.extend(down.map(|it| it.node).take(ASKED_MEMBERS_MAX - members.len()));
+        if let Some(owner) = self.any_of(&missing) {
+            let members = vec![owner.node];
+            self.send_to_member(
+                now,
+                owner,
+                Message::AskAnnouncements { members, with_down: false },
+            );
+        }
+        if let Some(other) = self.any_of(&all) {
+            self.requests_for_down.0 = self.requests_for_down.0.saturating_sub(1);
+            self.send_to_member(now, other, Message::AskAnnouncements { members, with_down });
+        }
+    }
+
+    fn any_of(&mut self, members: &[Identity]) -> Option<Identity> {
+        (!members.is_empty()).then(|| members[self.rng.random_range(0..members.len())])
+    }
+
+    pub(super) fn answer_with_announcements(
+        &mut self,
+        now: Moment,
+        peer: Identity,
+        members: &[NodeId],
+        with_down: bool,
+    ) {
+        let absences = self.membership.absences();
+        let active = self.membership.active();
+        let asked = members.iter().filter_map(|node| {
+            let member = active.get(node).copied().or(absences.last_process(*node));
+            member.filter(|it| absences.has_announced(it))
+        });
+        let down = absences.awaited().filter(|_| with_down).take(DOWN_MEMBERS_MAX);
+        let mut answer = Vec::from_iter(asked.chain(down).map(|it| absences.announcement(now, it)));
+        if members.contains(&self.boot.node) {
+            let forget_after = absences.own_forget_after();
+            answer.push(Announcement {
+                member: self.membership.me(),
+                forget_after,
+                down_for: None,
+            });
+        }
+        for some in answer.chunks(ANNOUNCEMENTS_MAX) {
+            self.send_to_member(now, peer, Message::Announcements(some.to_vec()));
+        }
+    }
+
+    /// Sends a datagram, and the same by stream if datagrams do not get through.
+    fn send_to_member(&mut self, now: Moment, member: Identity, message: Message) {
+        if self.membership.paths().lacks_udp_to(member.node) {
+            self.send_by_stream(now, member, message.clone());
+        }
+        self.send(member.addr, message);
+    }
+}
