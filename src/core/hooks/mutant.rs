@@ -387,6 +387,8 @@ mutants! {
 
     F01 ViewDropsSharedChannel Fleet
         "a channel leaves /lookup when one of its nodes deletes it, although others have it",
+    F02 AcknowledgesAloneAfterForgetting Fleet
+        "a node with safety acknowledges alone once it has stopped waiting for the others",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

@@ -1,6 +1,6 @@
-//! For how long nodes have been away, which `-forget-after` limits.
+//! For how long nodes have been away, which the `-forget-after` of each limits.
 //!
-//! That limit is longer than most processes live, and may be longer than any machine stays. So the
+//! The default is longer than most processes live, and may be longer than any machine stays. So the
 //! counts are saved, and other nodes get them too. They are durations and not dates, so that a jump
 //! of the wall clock adds nothing to them.
 
@@ -17,6 +17,9 @@ use crate::known_nodes::{KNOWN_NODES_MAX, KnownNode};
 /// A crash loses the time since the last save.
 const SAVES_PER_LIMIT: u32 = 64;
 const SAVE_PERIOD_MAX: Duration = Duration::from_secs(600);
+
+/// Begins a line with the `forget_after` of a node. Release 0.5.0 skips such lines.
+const ANNOUNCED_MARK: &str = "forget_after ";
 
 /// The absence of one node. The order of its fields is its format in frames.
 #[derive(Clone, Copy, Debug, Decode, Encode, Eq, PartialEq)]
@@ -39,6 +42,8 @@ impl TimeAway {
 #[derive(Debug, Default)]
 pub(crate) struct Absences {
     away: BTreeMap<NodeId, TimeAway>,
+    /// The latest `forget_after` of each node, with the epoch that has announced it.
+    announced: BTreeMap<NodeId, (u64, Duration)>,
     /// The moment up to which they are counted. `None`: they are as the last process left them.
     counted_at: Option<Moment>,
     /// By how much a count has grown since the last save.
@@ -55,11 +60,21 @@ impl Absences {
             let mut number = || words.next()?.parse().ok();
             Some((node, TimeAway { epoch: number()?, version: number()?, nanos: number()? }))
         });
-        Self { away: entries.take(KNOWN_NODES_MAX).collect(), ..Self::default() }
+        let announced = text.lines().filter_map(|line| {
+            let mut words = line.strip_prefix(ANNOUNCED_MARK)?.split(' ');
+            let node = NodeId(u64::from_str_radix(words.next()?, 16).ok()?);
+            let mut number = || words.next()?.parse().ok();
+            Some((node, (number()?, Duration::from_nanos(number()?))))
+        });
+        Self {
+            away: entries.take(KNOWN_NODES_MAX).collect(),
+            announced: announced.take(KNOWN_NODES_MAX).collect(),
+            ..Self::default()
+        }
     }
 
-    /// The table as its file has it, if a save is due. Each node has a line: id, epoch, version,
-    /// nanoseconds.
+    /// The table as its file has it, if a save is due. Each absence has a line: id, epoch, version,
+    /// nanoseconds. So has each announcement: a mark, id, epoch, nanoseconds.
     pub(crate) fn take_unsaved(&mut self) -> Option<String> {
         if !std::mem::take(&mut self.is_save_due) {
             return None;
@@ -68,7 +83,34 @@ impl Absences {
         let lines = self.iter().map(|(node, TimeAway { epoch, version, nanos })| {
             format!("{node} {epoch} {version} {nanos}\n")
         });
-        Some(lines.collect())
+        let announced = self.announced().map(|(node, epoch, limit)| {
+            let nanos = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX);
+            format!("{ANNOUNCED_MARK}{node} {epoch} {nanos}\n")
+        });
+        Some(lines.chain(announced).collect())
+    }
+
+    /// Takes the `forget_after` of a node, unless that of this or a later process is known.
+    pub(crate) fn note_announced(&mut self, node: NodeId, epoch: u64, limit: Duration) {
+        let known = self.announced.get(&node).copied();
+        if known.is_none_or(|(known, _)| known < epoch) {
+            self.announced.insert(node, (epoch, limit));
+            self.is_save_due = true;
+        }
+    }
+
+    pub(crate) fn announced(&self) -> impl Iterator<Item = (NodeId, u64, Duration)> {
+        self.announced.iter().map(|(node, (epoch, limit))| (*node, *epoch, *limit))
+    }
+
+    /// Drops the announcements of the nodes that are not known any more.
+    pub(crate) fn retain_announced(&mut self, is_known: impl Fn(NodeId) -> bool) {
+        self.announced.retain(|node, _| is_known(*node));
+    }
+
+    /// The `forget_after` of a node. For one that has announced none, it is this node's `own`.
+    pub(crate) fn limit_of(&self, node: NodeId, own: Duration) -> Duration {
+        self.announced.get(&node).map_or(own, |(_, limit)| *limit)
     }
 
     /// Makes a save due if any count has grown.
@@ -77,25 +119,30 @@ impl Absences {
     }
 
     /// Adds the time since the last call to the nodes that are `absent`, and ends all other
-    /// absences. A count stops at `limit`, so that the file does not change for ever.
+    /// absences. A count stops at its [limit](Self::limit_of), so that the file does not change for
+    /// ever. Returns the nodes that have just reached it.
     pub(crate) fn count<'a>(
         &mut self,
         now: Moment,
         absent: impl Iterator<Item = (NodeId, &'a KnownNode)>,
-        limit: Duration,
-    ) {
+        own_limit: Duration,
+    ) -> Vec<NodeId> {
         let elapsed = now.since(self.counted_at.unwrap_or(now));
         self.counted_at = self.counted_at.max(Some(now));
         let mut before = std::mem::take(&mut self.away);
         let mut has_grown = false;
+        let mut save_period = SAVE_PERIOD_MAX;
+        let mut expired = Vec::new();
         for (node, entry) in absent {
+            let limit = self.limit_of(node, own_limit);
             let mut away = TimeAway { epoch: entry.epoch(), version: entry.version(), nanos: 0 };
             if let Some(known) = before.remove(&node).filter(|known| known.holds_for(entry)) {
                 let mut time = Duration::from_nanos(known.nanos);
                 if time < limit {
                     time += elapsed;
                     has_grown = true;
-                    self.is_save_due |= time >= limit;
+                    save_period = save_period.min(limit / SAVES_PER_LIMIT);
+                    expired.extend((time >= limit).then_some(node));
                 }
                 away.nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
             }
@@ -107,7 +154,8 @@ impl Absences {
         for ended in before.into_values() {
             self.note_end(ended);
         }
-        self.is_save_due |= self.unsaved > (limit / SAVES_PER_LIMIT).min(SAVE_PERIOD_MAX);
+        self.is_save_due |= self.unsaved > save_period || !expired.is_empty();
+        expired
     }
 
     /// Notes that a node is back.
@@ -173,6 +221,15 @@ mod tests {
         assert_eq!(process(&saved, 1, 2).of(NODE, &entry(1)), Some(5 * DAY));
         assert_eq!(process(&saved, 2, 2).of(NODE, &entry(2)), Some(2 * DAY));
         assert_eq!(Absences::parse(&saved).of(NODE, &entry(1)), None, "it may be a member");
+    }
+
+    #[test]
+    fn the_latest_announced_limit_outlives_a_restart() {
+        let mut absences = Absences::default();
+        absences.note_announced(NODE, 2, DAY);
+        absences.note_announced(NODE, 1, 3 * DAY);
+        let saved = absences.take_unsaved().unwrap();
+        assert_eq!(process(&saved, 2, 5).of(NODE, &entry(2)), Some(DAY));
     }
 
     #[test]

@@ -33,7 +33,8 @@ pub struct Config {
     pub has_safety: bool,
     /// `-repair-rate`: most bytes a second that this node sends to make new replicas.
     pub repair_rate: u64,
-    /// `-forget-after`: how long finished chapters are remembered for nodes that are gone.
+    /// `-forget-after`: how long the others wait for this node, and remember finished chapters for
+    /// it. It also holds for the nodes that have announced no time of their own.
     pub forget_after: Duration,
     /// Longest wait of a candidate for the answers of other nodes.
     pub asking_max: Duration,
@@ -50,6 +51,17 @@ pub struct Config {
     pub sync_timeout: Duration,
 }
 
+/// Shortest time for which the cluster's settings remember a deletion.
+const DELETIONS_KEPT_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
+
+impl Config {
+    /// For how long deletions are remembered. A node that was forgotten after minutes may return
+    /// days later, and must not bring deleted queues back.
+    pub fn deletions_kept_for(&self) -> Duration {
+        self.forget_after.max(DELETIONS_KEPT_MIN)
+    }
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
@@ -59,7 +71,7 @@ impl Default for Config {
             min_replicas: 1,
             has_safety: false,
             repair_rate: 32 * 1024 * 1024,
-            forget_after: Duration::from_secs(7 * 24 * 3600),
+            forget_after: grapevine_gossip::config::FORGET_AFTER,
             asking_max: Duration::from_secs(1),
             silence_max: Duration::from_secs(3),
             scrub_rate: 4 * 1024 * 1024,

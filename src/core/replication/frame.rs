@@ -5,6 +5,7 @@
 //! fields is the format, and must not change.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::{self, BorrowDecode, CodecError, Decode, Encode};
@@ -125,6 +126,22 @@ pub(crate) enum Payload<'a> {
     Absences(Vec<(NodeId, TimeAway)>),
     /// States of leases in a channel.
     Leases { channel: &'a str, leases: Vec<WireLease> },
+    /// The `forget_after` of nodes, each with the epoch that has announced it. Only for nodes with
+    /// [`FORGET_AFTER_REVISION`].
+    ForgetAfter(Vec<(NodeId, u64, Duration)>),
+    /// Which absent nodes are no longer needed. Only for nodes with the same revision.
+    Rebuilds(RebuildReport),
+}
+
+/// The content of a [`Payload::Rebuilds`].
+#[derive(Clone, Debug, Default, Eq, PartialEq, Decode, Encode)]
+pub(crate) struct RebuildReport {
+    /// Whether each message that the sender acknowledges is on another node too.
+    pub(crate) is_never_alone: bool,
+    /// The absent nodes that the sender's replicas no longer need.
+    pub(crate) here: Vec<NodeId>,
+    /// The absent nodes that the replicas of all nodes no longer need.
+    pub(crate) everywhere: Vec<NodeId>,
 }
 
 /// How well the sender would do as a home.
@@ -195,7 +212,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = 10;
+pub(crate) const REVISION: u32 = FORGET_AFTER_REVISION;
+
+/// The first revision in which each node has its own `forget_after`, and reports its rebuilds.
+pub(crate) const FORGET_AFTER_REVISION: u32 = 11;
 
 /// The revision of release 0.5.0. A node with a lower one is refused.
 pub(crate) const REVISION_MIN: u32 = 10;

@@ -1,7 +1,8 @@
 //! The nodes that have ever joined the cluster, and which of them are still expected.
 //!
 //! A node is expected from its join until it is drained and stopped, replaced or forgotten. A
-//! crash, a restart or a partition does not end that. Nodes send each other this table and save it.
+//! crash, a restart or a partition changes no entry, and only its [absence](crate::absences) ends
+//! the wait for it. Nodes send each other this table and save it.
 //! Of two entries for one node the greater wins, so their order of arrival does not matter.
 
 use std::collections::BTreeMap;
@@ -118,6 +119,8 @@ fn is_address(text: &str) -> bool {
 pub(crate) struct KnownNodes {
     entries: BTreeMap<NodeId, KnownNode>,
     is_unsaved: bool,
+    /// The greatest epoch of an entry that this process has [dropped](Self::drop_entry).
+    dropped_epoch: Option<u64>,
 }
 
 impl KnownNodes {
@@ -147,6 +150,18 @@ impl KnownNodes {
             self.entries.remove(&least);
         }
         true
+    }
+
+    /// Drops the entry of a node that was forgotten long ago.
+    pub(crate) fn drop_entry(&mut self, node: NodeId) {
+        let epoch = self.entries.remove(&node).map(|entry| entry.epoch);
+        self.dropped_epoch = self.dropped_epoch.max(epoch);
+        self.is_unsaved = true;
+    }
+
+    /// Whether this process has probably dropped an entry that another node still has.
+    pub(crate) fn has_dropped(&self, node: NodeId, entry: &KnownNode) -> bool {
+        self.get(node).is_none() && self.dropped_epoch >= Some(entry.epoch)
     }
 
     /// The table as its file has it, if it has changed since the last call. Each node has a line:

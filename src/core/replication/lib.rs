@@ -50,6 +50,7 @@
 //! | `home` | the one node that stores and delivers a topic with `in_order` or `once` |
 //! | `expected` | which absent nodes are expected back |
 //! | `forget` | when an absent node is given up |
+//! | `rebuilt` | which absent nodes have left no message without its replicas |
 //! | `crashes` | which nodes have crashed, and which do so again and again |
 //! | `hanging` | which nodes count as down because their disk hangs |
 //! | `leave` | what a node that leaves must still hand over |

@@ -24,6 +24,8 @@ pub(crate) mod expected;
 pub(crate) mod export;
 pub(crate) mod failover;
 mod forget;
+#[cfg(test)]
+mod forget_tests;
 pub(crate) mod handover;
 pub(crate) mod hanging;
 pub(crate) mod home;
@@ -44,6 +46,7 @@ pub(crate) mod output_queue;
 mod placement;
 pub(crate) mod primary;
 pub(crate) mod publish;
+mod rebuilt;
 pub(crate) mod receive;
 #[cfg(test)]
 mod removal_tests;
@@ -83,6 +86,7 @@ use self::idle::ActiveSet;
 use self::liveness::Liveness;
 use self::output_queue::OutputQueue;
 use self::placement::Placement;
+use self::rebuilt::Rebuilds;
 use self::replica::{Joined, Replica, Role};
 use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
@@ -105,6 +109,7 @@ pub struct Replicator {
     liveness: Liveness,
     nodes: KnownNodes,
     absences: Absences,
+    rebuilds: Rebuilds,
     /// Until when this node may replace another one, because it has started on an empty disk.
     new_until: Option<Moment>,
     /// The nodes that have had a stream to this one until then. None of them is its predecessor.
@@ -174,6 +179,7 @@ impl Replicator {
             liveness: Liveness::default(),
             nodes,
             absences: Absences::default(),
+            rebuilds: Rebuilds::default(),
             new_until: None,
             met_while_new: BTreeSet::new(),
             confirmed_entry: None,
@@ -341,7 +347,8 @@ impl Replicator {
         let change = self.liveness.set_members(now, members.into_iter());
 
         // After the horizon it makes no difference that a node was here.
-        let horizon = self.config.repair_after.max(self.config.forget_after);
+        let Config { repair_after, forget_after, .. } = self.config;
+        let horizon = |node| repair_after.max(self.absences.limit_of(node, forget_after));
         let has_stream = |node| self.streams.contains_key(&node);
         self.liveness.prune(now, horizon, has_stream);
         self.unwritten.forget_idle_nodes();
@@ -367,6 +374,8 @@ impl Replicator {
 
         self.replace_predecessors(now);
         self.count_absences(now);
+        self.drop_oldest_forgotten(now);
+        self.review_rebuilds(now);
         self.review_leases(now);
     }
 
@@ -380,6 +389,7 @@ impl Replicator {
         self.streams.insert(node, Stream::new(epoch));
         self.liveness.stream_opened(now, node, epoch);
         self.absences.end(node);
+        self.rebuilds.note_running(node);
         self.note_running(node, epoch);
 
         self.announce_revision(node);

@@ -1,12 +1,14 @@
 //! Under `-safety`, no message needs more replicas than the cluster has nodes. So one config serves
 //! a single node and a cluster.
 //!
-//! The size is the number of expected nodes. It grows when a node joins, and shrinks only when one
-//! is drained and stopped, replaced or forgotten. A crash or a partition never changes it, however
-//! long it lasts, so no node acknowledges alone because of one.
+//! The size is the number of expected nodes. It grows when a node joins, and shrinks when one is
+//! drained and stopped, replaced or forgotten. But a node that has only been away for its
+//! `forget_after` may be beyond a partition. So that never takes the size below `-min-replicas`,
+//! and no node acknowledges alone because it has stopped waiting.
 //!
 //! Chapters keep their whole factor. When the cluster grows, ordinary repairs add their replicas.
 
+use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 
 use super::Replicator;
@@ -33,7 +35,19 @@ impl Replicator {
             return most;
         }
         let counts = |node| self.liveness.is_member(node) || self.expects(node);
-        1 + others.filter(|(node, _)| counts(*node)).take(most - 1).count()
+        let expected = 1 + others.filter(|(node, _)| counts(*node)).take(most - 1).count();
+        let least = usize::from(self.config.min_replicas).max(2);
+        if expected >= least {
+            return expected;
+        }
+        (expected + self.count_forgotten(least)).min(least)
+    }
+
+    /// The number of nodes, up to `most`, that only their `forget_after` has taken out.
+    fn count_forgotten(&self, most: usize) -> usize {
+        mutant!(AcknowledgesAloneAfterForgetting, return 0);
+        let nodes = self.nodes.iter().map(|(node, _)| node);
+        nodes.filter(|node| self.may_return(*node) && !self.expects(*node)).take(most).count()
     }
 
     /// Whether the nodes that stay are too few for `-safety`. This node then stays expected until

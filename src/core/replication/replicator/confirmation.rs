@@ -45,7 +45,7 @@ fn has_jobs(replica: &Replica) -> bool {
 
 impl Replicator {
     /// Whether this node or one in its reach delivers the unfinished messages of a replica.
-    fn is_served(&self, replica: &Replica) -> bool {
+    pub(super) fn is_served(&self, replica: &Replica) -> bool {
         let Term { primary, epoch, .. } = replica.term();
         match replica.role() {
             _ if !has_jobs(replica) => true,

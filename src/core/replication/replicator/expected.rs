@@ -30,6 +30,12 @@ pub struct AbsentNode {
     pub address: Option<String>,
 }
 
+impl AbsentNode {
+    fn new(node: NodeId, entry: &KnownNode) -> Self {
+        Self { node, address: entry.addresses().first().cloned() }
+    }
+}
+
 impl Replicator {
     /// Takes the table that the last process has saved, and the addresses by which operators know
     /// this node. Call this before any stream opens.
@@ -57,8 +63,14 @@ impl Replicator {
         self.nodes.take_unsaved(self.new_until.map(|_| self.me))
     }
 
-    /// Whether a node is part of the cluster: it runs, or is waited for.
+    /// Whether a node runs, or is waited for.
     pub(super) fn expects(&self, node: NodeId) -> bool {
+        self.may_return(node) && !self.has_outlasted_limit(node)
+    }
+
+    /// Whether a node was neither drained, nor replaced, nor forgotten by an operator. It may have
+    /// been away for longer than its `forget_after`.
+    pub(super) fn may_return(&self, node: NodeId) -> bool {
         mutant!(ExpectsRemovedNode, return self.nodes.status(node) != NodeStatus::Forgotten);
         let Some(entry) = self.nodes.get(node) else { return true };
         let member = self.liveness.member(node);
@@ -111,13 +123,18 @@ impl Replicator {
                 && self.expects(*node)
                 && !self.is_forgotten(now, *node)
         });
-        let absent =
-            absent.map(|(node, it)| AbsentNode { node, address: it.addresses().first().cloned() });
-        absent.collect()
+        absent.map(|(node, entry)| AbsentNode::new(node, entry)).collect()
     }
 
-    /// Whether an expected node is out of reach, however long it has been. After `-forget-after`
-    /// nothing waits for it any more, but it may still return.
+    /// The nodes that have been away for their `forget_after`, and that no operator has forgotten.
+    /// Nothing waits for them, but they still keep this node from acknowledging alone.
+    pub fn forgotten_nodes(&self) -> Vec<AbsentNode> {
+        let all = self.nodes.iter();
+        let forgotten = all.filter(|(node, _)| self.may_return(*node) && !self.expects(*node));
+        forgotten.map(|(node, entry)| AbsentNode::new(node, entry)).collect()
+    }
+
+    /// Whether an expected node is out of reach.
     pub fn misses_expected_node(&self, now: Moment) -> bool {
         let is_missing = |node| self.absence_of(now, node).is_some() && self.expects(node);
         self.has_stepped_down() || self.nodes.iter().any(|(node, _)| is_missing(node))
@@ -173,7 +190,7 @@ impl Replicator {
         }
     }
 
-    fn stop_waiting_for(&mut self, now: Moment, node: NodeId) {
+    pub(super) fn stop_waiting_for(&mut self, now: Moment, node: NodeId) {
         self.homes.end_warnings_about(node);
         self.active.insert_all();
         self.next_round = now;
@@ -223,6 +240,10 @@ impl Replicator {
             }
             if node == from && entry.status() == NodeStatus::Drained {
                 self.send_nodes(from, vec![(node, entry.clone())]);
+            }
+            // A node that runs has an entry already, from gossip or from its stream.
+            if self.nodes.has_dropped(node, &entry) {
+                continue;
             }
             let is_new = self.nodes.merge(node, entry.clone());
             if !is_new {

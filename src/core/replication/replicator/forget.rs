@@ -1,5 +1,8 @@
-//! Gives up on the nodes that have been away for `-forget-after`. It keeps the table of
-//! [absences](crate::absences) up to date for that, and sends it on each new stream.
+//! Gives up on the nodes that have been away for the `-forget-after` that each has announced. It
+//! keeps the table of [absences](crate::absences) up to date for that, and sends it on each new
+//! stream.
+
+use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
@@ -7,10 +10,34 @@ use grapevine_protocol::Moment;
 
 use super::Replicator;
 use crate::absences::{Absences, TimeAway};
-use crate::frame::{FrameError, NODES_PER_FRAME_MAX, Payload};
+use crate::frame::{FORGET_AFTER_REVISION, FrameError, NODES_PER_FRAME_MAX, Payload};
 use crate::known_nodes::NodeStatus;
 
+/// Most forgotten nodes in the table of known nodes, which each new stream carries whole.
+pub(super) const FORGOTTEN_NODES_MAX: usize = 128;
+
 impl Replicator {
+    /// Takes the `forget_after` that nodes have announced in gossip, each with its epoch. Call this
+    /// after the members of that moment were passed in.
+    pub fn note_forget_after(&mut self, all: impl IntoIterator<Item = (NodeId, u64, Duration)>) {
+        for (node, epoch, forget_after) in all {
+            if self.nodes.get(node).is_some() {
+                self.absences.note_announced(node, epoch, forget_after);
+            }
+        }
+    }
+
+    /// The time after which `node` is forgotten.
+    pub fn forget_after_of(&self, node: NodeId) -> Duration {
+        self.absences.limit_of(node, self.config.forget_after)
+    }
+
+    /// Whether a known node has been neither a member nor in reach for its `forget_after`.
+    pub(super) fn has_outlasted_limit(&self, node: NodeId) -> bool {
+        let counted = self.nodes.get(node).and_then(|entry| self.absences.of(node, entry));
+        counted.is_some_and(|time| time >= self.forget_after_of(node))
+    }
+
     /// Takes the absences that the last process has saved. Call this before any stream opens.
     pub fn restore_absences(&mut self, saved: &str) {
         self.absences = Absences::parse(saved);
@@ -32,10 +59,9 @@ impl Replicator {
         if self.streams.contains_key(&node) {
             return false;
         }
-        let counted = self.nodes.get(node).and_then(|entry| self.absences.of(node, entry));
-        // The table lacks members without a stream, and nodes that only a chapter names.
-        let mut times = counted.into_iter().chain(self.absence_of(now, node));
-        times.any(|time| time >= self.config.forget_after)
+        self.has_outlasted_limit(node)
+            // The table lacks members without a stream, and nodes that only a chapter names.
+            || self.absence_of(now, node) >= Some(self.forget_after_of(node))
             || self.nodes.status(node) == NodeStatus::Forgotten
     }
 
@@ -44,8 +70,28 @@ impl Replicator {
         mutant!(CountsAbsenceFromStart, return);
         let mut absences = std::mem::take(&mut self.absences);
         let absent = self.nodes.iter().filter(|(node, _)| !self.is_present(*node));
-        absences.count(now, absent, self.config.forget_after);
+        let expired = absences.count(now, absent, self.config.forget_after);
         self.absences = absences;
+        for node in expired {
+            self.stop_waiting_for(now, node);
+        }
+    }
+
+    /// Keeps the table of known nodes small in a fleet that replaces its machines.
+    pub(super) fn drop_oldest_forgotten(&mut self, now: Moment) {
+        let absent = self.nodes.iter().filter(|(node, _)| !self.is_present(*node));
+        let forgotten = absent.filter(|(node, _)| self.is_forgotten(now, *node));
+        let forgotten = forgotten.map(|(node, entry)| (entry.epoch(), node));
+        // Nodes that were removed must not push out those that count for `-safety`.
+        let (counted, removed): (Vec<_>, Vec<_>) =
+            forgotten.partition(|(_, node)| self.may_return(*node));
+        for mut nodes in [counted, removed] {
+            nodes.sort_unstable();
+            for (_, node) in nodes.into_iter().rev().skip(FORGOTTEN_NODES_MAX) {
+                self.nodes.drop_entry(node);
+            }
+        }
+        self.absences.retain_announced(|node| self.nodes.get(node).is_some());
     }
 
     fn is_present(&self, node: NodeId) -> bool {
@@ -54,9 +100,29 @@ impl Replicator {
 
     /// Sends all absences. The receiver must have got the table of known nodes before.
     pub(super) fn send_absences(&mut self, to: NodeId) {
+        if self.streams[&to].revision >= FORGET_AFTER_REVISION {
+            // Gossip knows nothing of the nodes that were stopped, or that are forgotten.
+            let own = (self.me, self.epoch, self.config.forget_after);
+            let announced = Vec::from_iter(self.absences.announced().chain([own]));
+            for some in announced.chunks(NODES_PER_FRAME_MAX) {
+                self.send_about_node(to, Payload::ForgetAfter(some.to_vec()));
+            }
+        }
         for some in Vec::from_iter(self.absences.iter()).chunks(NODES_PER_FRAME_MAX) {
             self.send_about_node(to, Payload::Absences(some.to_vec()));
         }
+    }
+
+    pub(super) fn receive_forget_after(
+        &mut self,
+        announced: Vec<(NodeId, u64, Duration)>,
+    ) -> Result<(), FrameError> {
+        if announced.len() > NODES_PER_FRAME_MAX {
+            return Err(FrameError::TooLong);
+        }
+        let me = self.me;
+        self.note_forget_after(announced.into_iter().filter(|(node, ..)| *node != me));
+        Ok(())
     }
 
     pub(super) fn receive_absences(

@@ -308,7 +308,8 @@ impl Replicator {
         // A home passes its missing nodes on, and each new process would count from its start.
         let known = self.nodes.iter().map(|(node, _)| node);
         let forgotten = Vec::from_iter(known.filter(|node| self.is_forgotten(now, *node)));
-        self.homes.sweep(now, self.config.forget_after, &forgotten);
+        let forget_after = |node| self.absences.limit_of(node, self.config.forget_after);
+        self.homes.sweep(now, forget_after, &forgotten);
 
         let mut topics = self.homes.topics();
         topics.retain(|topic| self.is_home_unused(now, topic));

@@ -61,18 +61,18 @@ impl Liveness {
         Some(change)
     }
 
-    /// Forgets that nodes were gone, if they are back or have been away for `horizon`.
+    /// Forgets that nodes were gone, if they are back or have been away for their `horizon`.
     pub(super) fn prune(
         &mut self,
         now: Moment,
-        horizon: Duration,
+        horizon: impl Fn(NodeId) -> Duration,
         has_stream: impl Fn(NodeId) -> bool,
     ) {
         // A node may seem alive to others although no stream reaches it.
         let is_back = |node: NodeId| self.members.contains_key(&node) && has_stream(node);
-        let is_recent = |since: Moment| now.since(since) < horizon;
-        self.gone.retain(|node, since| !is_back(*node) && is_recent(*since));
-        self.silent_since.retain(|_, since| is_recent(*since));
+        let is_recent = |node: NodeId, since: Moment| now.since(since) < horizon(node);
+        self.gone.retain(|node, since| !is_back(*node) && is_recent(*node, *since));
+        self.silent_since.retain(|node, since| is_recent(*node, *since));
         self.crashes.retain(|node| has_stream(*node) || self.gone.contains_key(node));
     }
 
@@ -230,9 +230,9 @@ mod tests {
         liveness.set_members(at(1), list(&[]));
         liveness.set_members(at(2), list(&[(A, 1), (B, 1)]));
 
-        liveness.prune(at(2), HORIZON, |node| node == A);
+        liveness.prune(at(2), |_| HORIZON, |node| node == A);
         assert_eq!(Vec::from_iter(liveness.gone_nodes()), [B]);
-        liveness.prune(at(1) + HORIZON, HORIZON, |node| node == A);
+        liveness.prune(at(1) + HORIZON, |_| HORIZON, |node| node == A);
         assert!(!liveness.is_gone(B));
     }
 

@@ -243,6 +243,8 @@ impl Replicator {
             Payload::Leaving(is_leaving) => self.receive_leaving(from, is_leaving),
             Payload::Nodes(entries) => self.receive_nodes(now, from, entries)?,
             Payload::Absences(absences) => self.receive_absences(absences)?,
+            Payload::ForgetAfter(announced) => self.receive_forget_after(announced)?,
+            Payload::Rebuilds(report) => self.receive_rebuilds(from, report)?,
             Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
 
             Payload::Capacity(capacity) => self.receive_capacity(from, capacity),

@@ -114,21 +114,14 @@ fn a_node_that_was_away_learns_that_another_one_was_drained() {
 }
 
 #[test]
-fn a_node_is_missed_beyond_forget_after_until_it_is_back_or_an_operator_forgets_it() {
-    for is_forgotten in [false, true] {
-        let mut nodes = Nodes::new(3, Config { forget_after: A_WHILE, ..Config::default() });
-        nodes.run(Duration::from_secs(1));
-        nodes.kill(2);
-        nodes.run(A_WHILE * 2);
-        assert_eq!(nodes.core(0).absent_nodes(nodes.now()), []);
-        assert!(nodes.core(0).misses_expected_node(nodes.now()));
-        if is_forgotten {
-            nodes.forget(NodeId(2));
-        } else {
-            nodes.start(2);
-        }
-        nodes.run(Duration::from_secs(1));
-        assert!(!nodes.core(0).misses_expected_node(nodes.now()));
+fn a_node_is_missed_until_its_forget_after_is_over() {
+    let mut nodes = Nodes::new(3, Config { forget_after: A_WHILE, ..Config::default() });
+    nodes.run(Duration::from_secs(1));
+    nodes.kill(2);
+    for is_missed in [true, false] {
+        nodes.run(A_WHILE * 2 / 3);
+        nodes.tell_members();
+        assert_eq!(nodes.core(0).misses_expected_node(nodes.now()), is_missed);
     }
 }
 

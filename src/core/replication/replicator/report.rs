@@ -279,6 +279,11 @@ impl Replicator {
         as_primary + self.messages_without_primary() + unreplicated
     }
 
+    /// Whether any topic has messages from before its replication factor was raised from 1.
+    pub(super) fn has_unreplicated_backlog(&self) -> bool {
+        self.unreplicated.values().any(|backlog| backlog.messages > 0)
+    }
+
     /// Number of replicated messages whose primary is out of reach, so that it cannot report them.
     fn messages_without_primary(&self) -> u64 {
         let orphans = self.replicas_without_primary();

@@ -10,7 +10,7 @@ use grapevine_storage::Span;
 use super::window::Window;
 use crate::capacity::{Capacity, CapacityAccount};
 use crate::chapter::Chapter;
-use crate::frame::{Fitness, Updates};
+use crate::frame::{Fitness, RebuildReport, Updates};
 
 /// The state of one stream to another node, dropped when the stream ends.
 #[derive(Debug)]
@@ -41,6 +41,9 @@ pub(super) struct Stream {
     /// What the node has last said of itself as a home, and what it was last told of this one.
     pub(super) fitness: Fitness,
     pub(super) sent_fitness: Fitness,
+    /// Which absent nodes it no longer needs, and what it was last told of this node's.
+    pub(super) rebuilds: RebuildReport,
+    pub(super) sent_rebuilds: RebuildReport,
     /// Whether this node can open a connection to it, as far as it has tried.
     pub(super) takes_connections: bool,
     /// The other node's epoch.
@@ -96,6 +99,8 @@ impl Stream {
             has_left: false,
             fitness: Fitness::ASSUMED,
             sent_fitness: Fitness::ASSUMED,
+            rebuilds: RebuildReport::default(),
+            sent_rebuilds: RebuildReport::default(),
             takes_connections: true,
             sent: 0,
             read: 0,

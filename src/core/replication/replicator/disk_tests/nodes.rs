@@ -162,6 +162,11 @@ impl Nodes {
         self.nodes.len() - 1
     }
 
+    /// Sets the configuration of the nodes that start from now on. Returns the earlier one.
+    pub(crate) const fn set_config(&mut self, config: Config) -> Config {
+        std::mem::replace(&mut self.config, config)
+    }
+
     /// Does what `grapevine members forget` does.
     pub(crate) fn forget(&mut self, node: NodeId) {
         for index in self.running() {

@@ -412,14 +412,19 @@ impl Homes {
         self.next_sweep <= now
     }
 
-    /// Forgets the nodes that have been absent or missing for `forget_after`. It also stops
+    /// Forgets the nodes that have been absent or missing for their `forget_after`. It also stops
     /// waiting for the nodes that are `forgotten`.
-    pub(super) fn sweep(&mut self, now: Moment, forget_after: Duration, forgotten: &[NodeId]) {
+    pub(super) fn sweep(
+        &mut self,
+        now: Moment,
+        forget_after: impl Fn(NodeId) -> Duration,
+        forgotten: &[NodeId],
+    ) {
         self.next_sweep = now + UNUSED_MAX;
-        let is_recent = |since| now.since(since) < forget_after;
-        self.absent.retain(|_, absence| is_recent(absence.since));
+        let is_recent = |node, since| now.since(since) < forget_after(node);
+        self.absent.retain(|node, absence| is_recent(*node, absence.since));
         for home in self.by_topic.values_mut() {
-            home.retain_missing(|node, since| is_recent(since) && !forgotten.contains(&node));
+            home.retain_missing(|node, since| is_recent(node, since) && !forgotten.contains(&node));
         }
     }
 
