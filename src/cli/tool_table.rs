@@ -131,9 +131,9 @@ pub(super) const OWN: &[Tool] = tools! {
     "status" "grapevine status" status::StatusFlags, status::main,
         "report the cluster's problems, its nodes and its fullest channels",
         ["grapevine status", "grapevine status -wait -timeout=10m"];
-    "members" "grapevine members [forget NODE] [flags]" ChangeFlags, members::members,
-        "list all nodes, or forget one that will not return",
-        ["grapevine members", "grapevine members forget n2:4151"];
+    "members" "grapevine members [forget NODE] [flags]" members::MembersFlags, members::members,
+        "list all nodes, or forget those that will not return",
+        ["grapevine members", "grapevine members forget n2:4151", "grapevine members forget -down"];
     "drain" "grapevine drain [flags] NODE" members::DrainFlags, members::drain,
         "move all messages off a node, so that it can be removed",
         ["grapevine drain -wait n2:4151", "grapevine drain -undo n2:4151"];

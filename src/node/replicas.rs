@@ -144,6 +144,11 @@ impl Replication {
         self.options.config.forget_after
     }
 
+    /// For how long the cluster's settings remember a deletion.
+    pub(crate) fn deletions_kept_for(&self) -> Duration {
+        self.options.config.deletions_kept_for()
+    }
+
     /// The publishes of all topics, by how well they were replicated.
     pub(crate) const fn outcomes(&self) -> &OutcomeCounters {
         &self.outcomes
@@ -262,6 +267,16 @@ impl Replication {
     /// See [`Replicator::absent_nodes`].
     pub(crate) fn absent_nodes(&self, now: Moment) -> Vec<AbsentNode> {
         if self.is_active() { self.state.lock().core.absent_nodes(now) } else { Vec::new() }
+    }
+
+    /// See [`Replicator::forgotten_nodes`].
+    pub(crate) fn forgotten_nodes(&self) -> Vec<AbsentNode> {
+        self.state.lock().core.forgotten_nodes()
+    }
+
+    /// See [`Replicator::is_rebuilt`].
+    pub(crate) fn is_rebuilt(&self, node: NodeId) -> bool {
+        self.state.lock().core.is_rebuilt(node)
     }
 
     /// See [`Replicator::misses_expected_node`].

@@ -23,6 +23,7 @@ use super::any_node::{AnyNode, reaching};
 use super::command_line::{Started, json_line, positive, run};
 use super::members::find;
 use super::table::table;
+use super::view::note_missing;
 
 #[derive(Clone, Debug, Parser)]
 pub struct BackupFlags {
@@ -78,7 +79,9 @@ pub fn main(mut flags: BackupFlags, names: &[String]) -> Started {
         let mut failures = Vec::new();
         if names.is_empty() {
             view.name_those_that_left().await;
-            for node in view.missing().await.nodes() {
+            let missing = view.missing().await;
+            note_missing("other nodes have all messages of", &missing.only(|it| it.is_rebuilt()));
+            for node in missing.nodes().iter().filter(|it| !it.is_rebuilt()) {
                 failures.push(format!("{} is {}", node.name(), node.cause().words()));
             }
         }

@@ -1,35 +1,42 @@
 //! `grapevine members` lists and forgets members; `grapevine drain` empties a node.
 
+mod forget;
+
 use std::time::Duration;
 
 use clap::Parser;
-use grapevine_admin::health::{Absent, Cause, Health, NodeHealth, Selection, SurveyedNode};
-use grapevine_admin::words::{counted, counted_are, escaped};
+use grapevine_admin::health::Cause;
+use grapevine_admin::words::counted;
 use grapevine_config::did_you_mean;
 use grapevine_process::node_names::{address_of, with_names};
 use grapevine_process::terminal;
 use grapevine_protocol::documents::{Member, MemberState, SeekDocument};
 use grapevine_remote::down::nodes_up;
-use grapevine_remote::fan_out::Timeout;
 use grapevine_remote::servers::Servers;
 use grapevine_remote::step::Step;
-use grapevine_remote::survey;
 use serde::Deserialize;
 
+use self::forget::{Target, forget};
 use super::any_node::Progress;
 use super::command_line::{Started, json_line, run};
 use super::plan::{ChangeFlags, Wording, verb};
-use super::replicated::wait_for_repairs;
 use super::table::table;
 use super::view::note_missing;
 
 /// What the refusal `DISK_HANGS` means.
 const DISK_HANGS: &str = "its disk hangs; end the drain when the disk answers again";
 
-const UNKNOWN_COST: &str = "It is not known whether it had messages without a replica";
-
 /// Time between two polls of a node that drains.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Debug, Parser)]
+pub struct MembersFlags {
+    #[command(flatten)]
+    change_flags: ChangeFlags,
+    /// with forget: all nodes that are down, in place of one NODE
+    #[arg(long)]
+    down: bool,
+}
 
 #[derive(Clone, Debug, Parser)]
 pub struct DrainFlags {
@@ -95,18 +102,24 @@ pub(super) fn find<'a>(
     }
 }
 
-/// Lists the members, or forgets one. Exit code 1 if that fails.
-pub fn members(mut change_flags: ChangeFlags, words: &[String]) -> Started {
+/// Lists the members, or forgets some. Exit code 1 if that fails.
+pub fn members(flags: MembersFlags, words: &[String]) -> Started {
+    let MembersFlags { mut change_flags, down } = flags;
     let forgotten = match words {
+        [] if down => return Err("-down goes with forget".to_owned()),
         [] => None,
-        _ => Some(one_node(verb(words, &[("forget", ())])?.1)?),
+        _ => match (verb(words, &[("forget", ())])?.1, down) {
+            ([], true) => Some(Target::AllDown),
+            (_, true) => return Err("name one node or use -down, but not both".to_owned()),
+            (names, false) => Some(Target::Named(one_node(names)?)),
+        },
     };
     change_flags.node.check()?;
     Ok(run("members", async {
         let view = change_flags.node.view().await?;
         let members = view.members().to_vec();
-        if let Some(name) = forgotten {
-            return forget(&change_flags, view.servers(), &members, name).await;
+        if let Some(target) = forgotten {
+            return forget(&change_flags, view.servers(), &members, target).await;
         }
         terminal::out(&if change_flags.node.json { json_line(&members) } else { text(members) });
         let missing = view.missing().await;
@@ -128,93 +141,6 @@ fn text(mut members: Vec<Member>) -> String {
         vec![it.name(), state.to_owned(), it.node, it.gossip_address, it.producer.version]
     }));
     table(&rows, |_| false)
-}
-
-/// A node that can be forgotten.
-struct Gone {
-    id: String,
-    name: String,
-    /// A sentence about the messages that may be lost with it, without a full stop.
-    cost: String,
-}
-
-impl Gone {
-    /// The member with this name that is down, or else the node that was stopped without a drain.
-    fn find(heard: &[SurveyedNode], members: &[Member], name: &str) -> Result<Self, String> {
-        let health = Health::of(heard, &survey::clock());
-        let error = match find(members, name, true) {
-            Ok(down) => {
-                let node = health.nodes.iter().find(|it| it.id == down.node);
-                let cost = node.map_or(UNKNOWN_COST.to_owned(), NodeHealth::cost_of_forgetting);
-                return Ok(Self { id: down.node.clone(), name: down.name(), cost });
-            }
-            Err(error) => error,
-        };
-        let name = address_of(name).unwrap_or(name);
-        if let Some(stop) = health.stopped.iter().find(|it| it.node == name || it.name == name) {
-            let cost =
-                format!("{} stored only on its disk", counted_are(stop.only_here, "message"));
-            return Ok(Self { id: stop.node.clone(), name: stop.name.clone(), cost });
-        }
-        // A node that has just started may list a dead member without its name.
-        let is_running =
-            |absent: &Absent| members.iter().any(|it| it.node == absent.node && !it.is_down());
-        let mut absent = heard.iter().filter_map(SurveyedNode::report).flat_map(|it| &it.absent);
-        let stopped = absent
-            .find(|it| (it.node == name || it.name_or_id() == name) && !is_running(it))
-            .ok_or(error)?;
-        let name = stopped.name_or_id().to_owned();
-        Ok(Self { id: stopped.node.clone(), name, cost: UNKNOWN_COST.to_owned() })
-    }
-}
-
-async fn forget(
-    change_flags: &ChangeFlags,
-    servers: &Servers,
-    members: &[Member],
-    name: &str,
-) -> Result<(), String> {
-    let mut heard = survey::all_nodes(Vec::new(), members);
-    survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Full).await;
-    let Gone { id, name, cost } = Gone::find(&heard, members, name)?;
-    match heard.iter().find(|it| it.id == id).and_then(|it| it.answer.as_ref()) {
-        // The cluster would then look well, while that node goes on taking messages.
-        Some(Ok(_)) => {
-            return Err(format!(
-                "{name} is running, but is cut off by a network partition; repair the network"
-            ));
-        }
-        Some(Err(silence)) if !silence.is_reached => warn(&[format!(
-            "{name} may only be cut off by a network partition; if it is still running, repair \
-             the network instead"
-        )]),
-        Some(Err(_)) | None => {}
-    }
-
-    let nodes = nodes_up(members);
-    change_flags.confirm(
-        "",
-        &format!("{} will stop waiting for {name}. {cost}", counted(nodes.len(), "node")),
-    )?;
-    let mut changed = Vec::new();
-    let mut refused = Vec::new();
-    for node in &nodes {
-        let path = format!("/replicas/forget?node={}", escaped(&id));
-        match if change_flags.dry_run { None } else { servers.post(node, &path).await.err() } {
-            Some(error) => refused.push(error),
-            None => changed.push(node),
-        }
-    }
-    let is = if change_flags.dry_run { "would be" } else { "is now" };
-    let by = counted(changed.len(), "node");
-    change_flags.say(&format!("{name} {is} forgotten by {by}. {cost}.\n"));
-    if !change_flags.dry_run
-        && !changed.is_empty()
-        && let Some(warning) = wait_for_repairs(&change_flags.node, &name).await?
-    {
-        terminal::err(&format!("warning: {}\n", with_names(warning.as_str())));
-    }
-    change_flags.end(&changed, &refused)
 }
 
 /// `GET /drain`
@@ -364,15 +290,5 @@ mod tests {
         assert_eq!(found("pod"), Some("a"));
         assert_eq!(found("n2"), Some("b"));
         assert_eq!(found(""), None);
-    }
-
-    #[test]
-    fn a_dead_member_is_found_by_the_name_that_another_node_knows() {
-        let nameless =
-            Member { node: "a".to_owned(), state: "down".to_owned(), ..Member::default() };
-        let absent = vec![Absent { node: "a".to_owned(), name: "n1:4151".to_owned() }];
-        let report = grapevine_admin::health::Report { absent, ..Default::default() };
-        let heard = SurveyedNode { answer: Some(Ok(report)), ..Default::default() };
-        assert_eq!(Gone::find(&[heard], &[nameless], "n1:4151").unwrap().id, "a");
     }
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use grapevine_admin::health::{Health, HomeMove, Kind, Selection, SurveyedNode};
+use grapevine_admin::health::{
+    Health, HomeMove, Kind, MissingNode, MissingNodes, Selection, SurveyedNode,
+};
 use grapevine_admin::words::{counted, plain};
 use grapevine_process::terminal;
 use grapevine_remote::fan_out::Timeout;
@@ -51,12 +53,16 @@ async fn rebalance(flags: &ChangeFlags, made: &mut Vec<HomeMove>) -> Result<(), 
     let mut heard = survey::all_nodes(Vec::new(), &members);
     survey::ask(&servers, &mut heard, &Selection::Troubled, Timeout::Full).await;
     check_admitted(&heard).map_err(|refused| in_one_line(&refused))?;
+    let missing = MissingNodes::of(&heard);
+    // A dead node whose messages have their replicas again has nothing that a plan could miss.
+    let rebuilt = missing.only(MissingNode::is_rebuilt);
+    heard.retain(|it| rebuilt.nodes().iter().all(|node| node.id() != it.id));
     let health = Health::of(&heard, &survey::clock());
     if let Some(trouble) = health.troubles.iter().find(|it| OBSTACLES.contains(&it.kind)) {
         return Err(format!("all nodes must be running and in reach. {}", plain(&trouble.text)));
     }
 
-    super::view::note_missing("this leaves out", &health.missing);
+    super::view::note_missing("this leaves out", &missing);
 
     let plan = HomeMove::plan(&heard);
     let count = plan.len();

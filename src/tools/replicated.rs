@@ -149,14 +149,14 @@ pub(super) async fn wait_for_cluster(any: &AnyNode, timeout: Duration) -> Result
 /// The node that is asked does not answer.
 pub(super) async fn wait_for_repairs(
     any: &AnyNode,
-    forgotten: &str,
+    forgotten: &[&String],
 ) -> Result<Option<String>, String> {
     let began = Instant::now();
     let mut progress = Progress::new();
     let mut settled_polls = 0;
     loop {
         let mut shortfall = poll(any).await.map_err(|errors| in_one_line(&errors))?;
-        shortfall.away.remove(forgotten);
+        shortfall.away.retain(|name| !forgotten.contains(&name));
         let can_copy = !shortfall.lacks_nodes && shortfall.away.is_empty();
         let is_copying = shortfall.awaits_answer || (shortfall.messages > 0 && can_copy);
         settled_polls = if is_copying { 0 } else { settled_polls + 1 };

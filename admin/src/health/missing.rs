@@ -56,6 +56,8 @@ pub struct MissingNode {
     cause: Cause,
     #[serde(skip)]
     has_handed_over: bool,
+    #[serde(skip)]
+    is_rebuilt: bool,
     /// The replication factors, if running nodes deliver all its replicated messages.
     #[serde(skip)]
     failed_over: Option<ReplicationFactors>,
@@ -68,6 +70,7 @@ impl MissingNode {
             id: id.to_owned(),
             cause,
             has_handed_over: false,
+            is_rebuilt: false,
             failed_over: None,
         }
     }
@@ -92,11 +95,16 @@ impl MissingNode {
         self.has_handed_over
     }
 
+    /// Whether it is down, and the nodes agree that all its messages have their replicas again.
+    pub const fn is_rebuilt(&self) -> bool {
+        self.is_rebuilt
+    }
+
     /// Whether running nodes have all its messages of a topic, after a handover or a failover.
     pub fn is_covered_for(&self, topic: &str) -> bool {
         let factor =
             self.failed_over.as_ref().and_then(|it| it.topics.get(topic).copied().or(it.usual));
-        self.has_handed_over || factor > Some(1)
+        self.has_handed_over || self.is_rebuilt || factor > Some(1)
     }
 }
 
@@ -136,10 +144,17 @@ impl MissingNodes {
             missing.push(MissingNode::new(name, id, cause));
         }
         missing.extend(expected.into_values());
-        missing.sort_by(|a, b| a.name.cmp(&b.name));
+        let reports = heard.iter().filter_map(SurveyedNode::report);
+        let rebuilt = BTreeSet::from_iter(reports.flat_map(|it| &it.rebuilt));
+        for node in &mut missing {
+            node.is_rebuilt = node.cause == Cause::Down && rebuilt.contains(&node.id);
+        }
+        // Of two nodes with one name, the one that may have messages must stay.
+        missing.sort_by(|a, b| (&a.name, a.is_rebuilt).cmp(&(&b.name, b.is_rebuilt)));
         missing.dedup_by(|later, first| later.name == first.name && !first.has_handed_over);
         // Two nodes may have both replicas of a message.
-        if let [only @ MissingNode { cause: Cause::Down, .. }] = &mut missing[..] {
+        let mut open = Vec::from_iter(missing.iter_mut().filter(|it| !it.is_rebuilt));
+        if let [only @ MissingNode { cause: Cause::Down, .. }] = &mut open[..] {
             only.failed_over = factors_after_failover(heard, &only.id);
         }
         Self(missing)
@@ -267,6 +282,15 @@ mod tests {
             "b and c, which are cut off by a network partition, and d, which is down or unreachable"
         );
         assert_eq!(MissingNodes::of(&heard[..1]).in_words(), None);
+    }
+
+    #[test]
+    fn of_several_dead_nodes_only_those_with_rebuilt_replicas_are_covered() {
+        let report = Report { rebuilt: vec!["b".into(), "c".into()], ..Report::default() };
+        let dead = |name| member(name, true, None);
+        let heard = [member("a", false, Some(report)), dead("b"), dead("c"), dead("d")];
+        let open = MissingNodes::of(&heard).only(|it| !it.is_covered_for("t"));
+        assert_eq!(open.in_words().unwrap(), "d, which is down or unreachable");
     }
 
     #[test]

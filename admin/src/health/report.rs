@@ -33,6 +33,11 @@ pub struct Report {
     pub lacks_nodes: bool,
     /// The nodes that it expects back, and has no replication stream to.
     pub absent: Vec<Absent>,
+    /// The ids of those absent nodes whose messages all have their replicas again.
+    pub rebuilt: Vec<String>,
+    /// The nodes that it has stopped waiting for after their `forget_after`. Until an operator
+    /// forgets them too, they keep it from acknowledging alone under `safety`.
+    pub forgotten: Vec<Absent>,
     /// The members that it regards as down.
     pub down: Vec<Down>,
     /// A hash of what it knows of the members that are up. Nodes that agree have the same one.

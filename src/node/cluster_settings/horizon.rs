@@ -11,8 +11,7 @@ use tokio::time::sleep;
 use super::share::call;
 use crate::registry::Registry;
 
-/// Time from the start to the first review, and the least age of an entry that is dropped. The
-/// members have joined by then, and their clocks differ by less.
+/// Time from the start to the first review. The members have joined by then.
 const FIRST_REVIEW: Duration = Duration::from_secs(10);
 
 /// Longest time between two reviews. A review that drops anything writes all settings.
@@ -22,12 +21,12 @@ const REVIEW_PERIOD: Duration = Duration::from_secs(6 * 3600);
 /// has messages without replicas, which a deletion must still reach.
 pub(crate) async fn run(registry: Arc<Registry>, has_messages_away: impl Fn() -> bool) {
     let registry = &registry;
-    let forget_after = registry.replication().forget_after().max(FIRST_REVIEW);
+    let kept_for = registry.replication().deletions_kept_for();
     sleep(FIRST_REVIEW).await;
     loop {
         // An emptying keeps the dedup ids from before it away, for as long as these would count.
         let longest_once = registry.policies().iter().filter_map(|it| it.rules.once).max();
-        let age = forget_after.max(longest_once.unwrap_or_default());
+        let age = kept_for.max(longest_once.unwrap_or_default());
         let age = registry.settings().clock_steps.with_skipped_time(age, registry.now());
         let horizon = registry.with_settings(move |executor| executor.review_settings(age)).await;
         // This node first gets the entries of all others, and then all others get these.
@@ -39,7 +38,7 @@ pub(crate) async fn run(registry: Arc<Registry>, has_messages_away: impl Fn() ->
             let raised = RemoteSettings { entries: Vec::new(), horizon };
             registry.with_settings(|executor| executor.merge_settings(raised)).await;
         }
-        sleep(forget_after.min(REVIEW_PERIOD)).await;
+        sleep(REVIEW_PERIOD).await;
     }
 }
 

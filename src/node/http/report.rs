@@ -23,7 +23,7 @@ use grapevine_gossip::agent::TransitionKind;
 use grapevine_http::{Query, json};
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{Moment, TopicName};
-use grapevine_replication::Shortage;
+use grapevine_replication::{AbsentNode, Shortage};
 use http::request::Parts;
 
 use super::homes;
@@ -100,7 +100,9 @@ fn report(node: &Node, selection: &Selection) -> Report {
         under_replicated: registry.replication().under_replicated_messages(),
         lacks_nodes: registry.replication().why_under_replicated(now.mono)
             == Some(Shortage::TooFewNodes),
-        absent: absent(registry, now.mono),
+        absent: named(registry.replication().absent_nodes(now.mono)),
+        rebuilt: rebuilt(registry, now.mono),
+        forgotten: named(registry.replication().forgotten_nodes()),
         has_failed_over: !down.is_empty() && registry.replication().lock().core.are_all_served(),
         down,
         members_hash: members_hash(registry),
@@ -153,8 +155,14 @@ fn gateway_address(node: &Node) -> String {
     port.map(address).unwrap_or_default()
 }
 
-fn absent(registry: &Registry, now: Moment) -> Vec<Absent> {
-    let nodes = registry.replication().absent_nodes(now).into_iter().take(NAMES_MAX);
+fn rebuilt(registry: &Registry, now: Moment) -> Vec<String> {
+    let absent = registry.replication().absent_nodes(now).into_iter();
+    let rebuilt = absent.filter(|it| registry.replication().is_rebuilt(it.node));
+    rebuilt.take(NAMES_MAX).map(|it| it.node.to_string()).collect()
+}
+
+fn named(nodes: Vec<AbsentNode>) -> Vec<Absent> {
+    let nodes = nodes.into_iter().take(NAMES_MAX);
     nodes
         .map(|it| Absent { node: it.node.to_string(), name: it.address.unwrap_or_default() })
         .collect()

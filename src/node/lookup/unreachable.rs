@@ -66,6 +66,8 @@ impl Unreachable {
 
     fn count(&self) -> usize {
         let mut away = BTreeSet::from_iter(self.reports.iter().flat_map(|it| it.expected_back()));
+        // A node does not list the members that died before it joined, but must count them too.
+        self.cluster.handle().absences(|it| away.extend(it.awaited().map(|member| member.node)));
         for member in self.cluster.handle().members() {
             if member.state == MemberState::Down {
                 away.insert(member.node);

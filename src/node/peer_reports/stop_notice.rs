@@ -46,6 +46,12 @@ pub(super) struct StopNotice {
     pub(super) only_here: u64,
     /// The channels that had consumers when the stop began, as `topic/channel`.
     pub(super) consumed: Vec<String>,
+    /// The node's `forget_after`, in seconds. Release 0.5.0 sends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) forget_after: Option<u64>,
+    /// Whether the node has sent no notice, and another one has written this for its death.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_died: bool,
 }
 
 /// Tells the other nodes of each stage of this node's stop.
@@ -74,6 +80,8 @@ impl Announcer {
             stage: StopStage::Draining,
             only_here: 0,
             consumed: consumed.take(CONSUMED_MAX).collect(),
+            forget_after: Some(registry.replication().forget_after().as_secs()),
+            has_died: false,
         };
         let mut announcer = Self {
             reports: Arc::clone(reports),

@@ -1,7 +1,8 @@
 //! The last clean stop of each node, as far as this node has heard of it (`stop_notice.rs`).
 //!
-//! A stop that leaves messages behind is a trouble until the node is back or forgotten, so the
-//! table outlives restarts. A recent stop also explains what a rolling restart does to the others.
+//! A stop that leaves messages behind is a trouble until the node is back or forgotten, which may
+//! take its whole `forget_after`. So the table outlives restarts. A recent stop also explains what
+//! a rolling restart does to the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,6 +12,7 @@ use grapevine_admin::health::{RESTART_SECONDS_MAX, Stop, StopStage};
 use grapevine_clock::unix_seconds;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::agent::Member;
+use grapevine_gossip::identity::Identity;
 use grapevine_net::sockets::host_port;
 use grapevine_protocol::documents::MemberState;
 use grapevine_storage::{SharedText, SmallFile};
@@ -61,6 +63,14 @@ pub(super) struct Entry {
 impl Entry {
     const fn seconds(&self, now: u64) -> u64 {
         now.saturating_sub(self.at)
+    }
+
+    /// Whether the node has been away for its `forget_after`, or for the `usual` seconds if it has
+    /// announced none.
+    fn is_over(&self, now: u64, usual: u64) -> bool {
+        // The time of a death is set back; see `note_deaths`.
+        let set_back = if self.notice.has_died { RESTART_SECONDS_MAX } else { 0 };
+        self.seconds(now) > self.notice.forget_after.unwrap_or(usual).saturating_add(set_back)
     }
 
     fn has_messages(&self) -> bool {
@@ -127,15 +137,16 @@ impl Stops {
         serde_json::to_vec(&self.to_pass_on()).unwrap_or_default()
     }
 
-    /// Takes another node's [`answer`](Self::answer), if the table was lost. That of an older build
-    /// is empty.
+    /// Takes another node's [`answer`](Self::answer). A node that has joined since a stop learns of
+    /// it in this way.
     pub(super) fn take_answer(&self, answer: &[u8]) {
-        if self.is_lost()
-            && let Ok(entries) = serde_json::from_slice(answer)
-        {
-            self.is_lost.store(false, Ordering::Relaxed);
-            self.take_over(entries);
+        let Ok(mut entries) = serde_json::from_slice::<Vec<(u64, Entry)>>(answer) else { return };
+        if !self.is_lost.swap(false, Ordering::Relaxed) {
+            // Gossip tells of deaths, and also that a node was only cut off. Release 0.5.0 writes
+            // stops and deaths alike.
+            entries.retain(|(_, it)| !it.notice.has_died && it.notice.forget_after.is_some());
         }
+        self.take_over(entries);
     }
 
     /// Gives up the messages of a stopped node.
@@ -160,7 +171,13 @@ impl Stops {
 
     /// Enters members that are down with messages, because gossip forgets them when this node
     /// restarts. Each leaves the table when gossip no longer lists it as down.
-    fn note_deaths(&self, members: &[Member], only_here: impl Fn(NodeId) -> u64, now: u64) {
+    fn note_deaths(
+        &self,
+        members: &[Member],
+        only_here: impl Fn(NodeId) -> u64,
+        forget_after: impl Fn(NodeId) -> u64,
+        now: u64,
+    ) {
         let mut down = self.down.lock();
         down.retain(|node, epoch| {
             let member = members.iter().find(|it| it.node == *node);
@@ -190,6 +207,8 @@ impl Stops {
                 stage: StopStage::Ended,
                 only_here: only_here(member.node),
                 consumed: Vec::new(),
+                forget_after: Some(forget_after(member.node)),
+                has_died: true,
             };
             // A death is no restart, so its time of grace is over at once.
             self.note(member.node, notice, now.saturating_sub(RESTART_SECONDS_MAX));
@@ -211,6 +230,27 @@ impl Stops {
         if self.table.lock().get(&node.0).is_some_and(|it| it.notice.epoch == epoch) {
             self.forget(node);
         }
+    }
+
+    /// Gives up the nodes that have been away for their `forget_after`, and those that gossip has
+    /// `forgotten`. Returns the notices of those that had messages.
+    fn expire(&self, now: u64, usual: u64, forgotten: &[Identity]) -> Vec<(NodeId, StopNotice)> {
+        let down = self.down.lock();
+        let mut expired = Vec::new();
+        for (&node, entry) in self.table.lock().iter_mut() {
+            let node = NodeId(node);
+            // While gossip lists a member as down, its count decides.
+            let is_over = forgotten.iter().any(|it| it.node == node)
+                || !down.contains_key(&node) && entry.is_over(now, usual);
+            if is_over && entry.notice.stage != StopStage::Settled {
+                if entry.has_messages() {
+                    expired.push((node, entry.notice.clone()));
+                }
+                entry.notice.stage = StopStage::Settled;
+                self.has_changed.store(true, Ordering::Relaxed);
+            }
+        }
+        expired
     }
 
     /// Drops what is of no use any more.
@@ -304,15 +344,39 @@ impl PeerReports {
     pub(super) fn review_stops(&self) {
         let now = unix_seconds();
         self.stops.sweep(now);
-        let members = self.registry.cluster().handle().members();
+        let gossip = self.registry.cluster().handle();
+        let members = gossip.members();
+        self.forget_expired(now);
         let only_here = |node| self.backlogs.backlog_of(node).map_or(0, |it| it.only_here);
-        self.stops.note_deaths(&members, only_here, now);
+        let forget_after = |node| gossip.absences(|it| it.forget_after(node).as_secs());
+        self.stops.note_deaths(&members, only_here, forget_after, now);
         // A node describes itself when it has loaded its topics. If it is stopped before that, it
         // sends no stop notice, and its messages are still there.
         for member in members.iter().filter(|member| member.stores_messages()) {
             self.stops.note_running(member.node, member.epoch, now);
         }
         self.save_stops();
+    }
+
+    /// Stops waiting for the nodes whose time is over, and logs what only they may have had.
+    fn forget_expired(&self, now: u64) {
+        let dead = self.registry.cluster().handle().take_forgotten();
+        let usual = self.registry.replication().forget_after().as_secs();
+        let with_messages = self.stops.expire(now, usual, &dead);
+        for (node, notice) in &with_messages {
+            warn!(
+                %node, name = notice.name, messages = notice.only_here,
+                "a node is forgotten after its -forget-after; the messages that only it had are \
+                 delivered if it returns"
+            );
+        }
+        for member in dead.iter().filter(|it| with_messages.iter().all(|(id, _)| *id != it.node)) {
+            warn!(
+                node = %member.node, address = %member.addr,
+                "a node is forgotten after its -forget-after; any messages without replicas that \
+                 it had are delivered if it returns"
+            );
+        }
     }
 
     pub(super) fn save_stops(&self) {
@@ -344,6 +408,19 @@ mod tests {
             stage,
             only_here,
             consumed,
+            forget_after: None,
+            has_died: false,
+        }
+    }
+
+    #[test]
+    fn a_stop_is_given_up_once_after_the_time_of_its_node_or_else_after_the_usual_one() {
+        for (forget_after, seconds) in [(Some(10), 10), (Some(90), 90), (None, 50)] {
+            let stops = Stops::default();
+            stops.note(NODE, StopNotice { forget_after, ..notice(StopStage::Ended, 3) }, 100);
+            let expired = |now| stops.expire(now, 50, &[]).len();
+            assert_eq!([100, 101, 102].map(|now| expired(now + seconds)), [0, 1, 0]);
+            assert!(!stops.has_messages_away());
         }
     }
 

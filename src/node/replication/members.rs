@@ -58,6 +58,8 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     });
     let members = members.collect();
     replication.submit(registry.clock().moment(), Input::Members(members));
+    let announced = registry.cluster().handle().absences(|it| Vec::from_iter(it.announced()));
+    replication.lock().core.note_forget_after(announced);
     for node in registry.cluster().handle().crashed_members() {
         replication.submit(registry.clock().moment(), Input::Crashed(node));
     }

@@ -282,8 +282,8 @@ pub struct Options {
     /// shortest time between the starts of two scrubs of all replicas
     #[arg(long, value_name = "duration", default_value = "10s", value_parser = duration)]
     pub scrub_interval: Duration,
-    /// how long finished messages are remembered for an absent node; if it returns later, it does
-    /// not deliver its old replicas by itself. Also the least time for which deletions are kept
+    /// how long the other nodes wait for this one when it is down or stopped; if it returns later,
+    /// it does not deliver its old replicas by itself
     #[arg(long, value_name = "duration", default_value = "168h", value_parser = duration)]
     pub forget_after: Duration,
     /// how long a starting node delays the first message of a new topic while it cannot ask the

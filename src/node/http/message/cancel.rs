@@ -1,5 +1,6 @@
 //! `POST /message/find` and `/message/cancel`, for the id that a publisher has given to its job.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,9 +113,12 @@ impl JobRequest {
     fn may_be_out_of_reach(&self) -> bool {
         let registry = &self.node.registry;
         let members = registry.cluster().handle().members().into_iter();
-        let down = members.filter(|it| it.state == MemberState::Down).count();
-        let absent = registry.replication().absent_nodes(registry.clock().moment()).len();
-        down.max(absent) >= usize::from(registry.replica_target(&self.topic).factor)
+        let down = members.filter(|it| it.state == MemberState::Down).map(|it| it.node);
+        let absent = registry.replication().absent_nodes(registry.clock().moment());
+        let mut away = BTreeSet::from_iter(down.chain(absent.iter().map(|it| it.node)));
+        // Other nodes have all jobs of such a node.
+        away.retain(|node| !registry.replication().is_rebuilt(*node));
+        away.len() >= usize::from(registry.replica_target(&self.topic).factor)
     }
 
     fn response(&self, result: &JobsResult) -> axum::response::Response {
