@@ -3,6 +3,7 @@
 mod discovery;
 mod drain;
 mod drain_backlog;
+mod forget;
 mod late_channels;
 mod lookupd;
 mod missed_requests;

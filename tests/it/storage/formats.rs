@@ -164,10 +164,15 @@ fn a_later_format_is_refused_by_its_number() {
 
 #[test]
 fn the_settings_of_be36da0_stay_in_force_and_what_has_ended_is_dropped() {
-    let mut node = prepare("settings", &["-forget-after=1s"]);
-    node.launch();
+    let mut node = prepare("settings", &[]);
     let path = node.data_path();
     let read = |name| std::fs::read_to_string(path.join(name)).expect("the file");
+    // A deletion is kept for a week, so the requests are dated back by three years.
+    for name in ["cluster-changes", "replicas-of-topics"] {
+        std::fs::write(path.join(name), read(name).replace("179875", "169875")).expect("a file");
+        std::fs::remove_file(path.join(format!("{name}.checked"))).expect("its checked copy");
+    }
+    node.launch();
     eventually("the deleted topic is forgotten", || {
         !(read("cluster-changes") + &read("replicas-of-topics")).contains("gone")
     });
