@@ -143,7 +143,9 @@ fn of_several(group: &[&SilentNode<'_>], given: &Circumstances<'_>) -> Trouble {
         false => "",
     };
     let text = format!("{nodes} are {down}: {names}.{}{hint}{backlogs}", since.unwrap_or_default());
-    Trouble { may_be_partition, ..Trouble::of_several(details, text, DOWN_ADVICE) }
+    let caution = if may_be_partition { "A network partition would look the same. " } else { "" };
+    let advice = format!("{caution}{DOWN_ADVICE}");
+    Trouble { may_be_partition, ..Trouble::of_several(details, text, &advice) }
 }
 
 /// Whether the last machines went silent at the same time. From one side, a network partition
@@ -156,8 +158,10 @@ fn have_vanished_together(group: &[&SilentNode<'_>]) -> bool {
 
 /// The sentences about the last reports of several nodes.
 fn last_reports(group: &[&SilentNode<'_>]) -> String {
-    let known = group.iter().filter_map(|one| one.node.backlog).filter(|it| it.unfinished > 0);
-    let Some(oldest) = known.clone().filter_map(|last| last.age_seconds).max() else {
+    let known = group.iter().filter_map(|one| one.node.backlog);
+    let has_messages = known.clone().any(|last| last.unfinished > 0);
+    let oldest = known.clone().filter_map(|last| last.age_seconds).max();
+    let Some(oldest) = oldest.filter(|_| has_messages) else {
         let are_lookups = group.iter().all(|one| one.is_lookup);
         return if are_lookups { "" } else { " Their backlogs are unknown." }.to_owned();
     };

@@ -183,6 +183,7 @@ fn a_partition_is_reported_only_if_both_sides_answer() {
         Several stopped answering at once, so check the network first. Their backlogs are unknown.";
     assert_eq!(texts(&one), [vanished]);
     assert!(!health(&one).is_partitioned());
+    assert!(health(&one).troubles[0].advice.starts_with("A network partition would look"));
 }
 
 #[test]

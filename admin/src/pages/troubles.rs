@@ -9,7 +9,8 @@ use super::remedies::{Remedy, remedy};
 use crate::health::{Kind, Level, Problem, Trouble};
 use crate::words::{count, counted};
 
-/// Most problems in a list, and most lines that are folded below one. The pages of channels and nodes have the others.
+/// Most problems in a list, and most lines that are folded below one. The pages of channels and
+/// nodes have the others.
 const SHOWN_MAX: usize = 12;
 
 /// The troubles that a page lists. Of the others it names the worst.

@@ -86,8 +86,8 @@ where
         .collect()
 }
 
-/// At most `count` of `all`, at even distances. This chooses whom to ask if each answer is about the
-/// whole cluster, so that all answers together would grow with the square of its size.
+/// At most `count` of `all`, at even distances. This chooses whom to ask if each answer is about
+/// the whole cluster, so that all answers together would grow with the square of its size.
 pub fn spread<T>(all: Vec<T>, count: usize) -> Vec<T> {
     let len = all.len();
     let chosen = all.into_iter().enumerate().filter(|(place, _)| place * count % len < count);
