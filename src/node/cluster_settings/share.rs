@@ -51,6 +51,11 @@ pub(crate) const SHARE_WAIT: Duration = Duration::from_secs(1);
 /// Time between two searches for members that have come back, in a cluster that has settings.
 const ARRIVALS_INTERVAL: Duration = Duration::from_millis(200);
 
+/// A search reads all members, so its interval grows by that time for each so many of them. Several
+/// nodes call each arrival, and it waits only for the first.
+const MEMBERS_PER_INTERVAL: usize = 32;
+const ARRIVALS_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
 /// The first frame of a node that asks for a comparison.
 const REVISION: [u8; 1] = [1];
 
@@ -146,7 +151,10 @@ async fn exchange_regularly(registry: &Arc<Registry>) {
                 registry.with_settings(|executor| executor.save_cluster_settings()).await;
                 some_members(registry, NOTIFIED_MAX)
             }
-            _ = searches.tick(), if has_settings => arrivals.find(registry),
+            _ = searches.tick(), if has_settings => {
+                searches.reset_after(search_interval(arrivals.known.len()));
+                arrivals.find(registry)
+            }
         };
         for address in addresses {
             let call = call(Arc::clone(registry), address);
@@ -186,6 +194,12 @@ impl Arrivals {
         let arrived = chosen.filter(|member| !known.contains(&(member.node, member.epoch)));
         arrived.map(|member| member.address).collect()
     }
+}
+
+/// The time between two searches for arrivals among so many members.
+fn search_interval(members: usize) -> Duration {
+    let steps = u32::try_from(1 + members / MEMBERS_PER_INTERVAL).unwrap_or(u32::MAX);
+    (ARRIVALS_INTERVAL * steps).min(ARRIVALS_INTERVAL_MAX)
 }
 
 /// Addresses of random members that are alive.
@@ -274,4 +288,15 @@ pub(super) fn is_readable((_, entry): &(Subject, Entry)) -> bool {
     };
     warn!(%error, "another node has policies that this build cannot read");
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_cluster_is_searched_less_often() {
+        let milliseconds = [0, 30, 100, 10_000].map(|members| search_interval(members).as_millis());
+        assert_eq!(milliseconds, [200, 200, 800, 1_000]);
+    }
 }
