@@ -239,7 +239,17 @@ impl Replication {
 
     /// Notes that a topic may have updates for its replicas.
     pub(crate) fn note_updates(&self, topic: &Arc<Topic>) {
-        self.topics_with_updates.lock().push(Arc::clone(topic));
+        let mut topics = self.topics_with_updates.lock();
+        topics.push(Arc::clone(topic));
+        // The driver may have stopped looking at an empty list.
+        if topics.len() == 1 {
+            self.wake_driver();
+        }
+    }
+
+    /// Whether a topic was noted that the driver has not taken yet.
+    pub(crate) fn has_topics_with_updates(&self) -> bool {
+        !self.topics_with_updates.lock().is_empty()
     }
 
     /// The topics that were noted since the last call.

@@ -63,6 +63,23 @@ pub(super) async fn run(registry: Arc<Registry>, number: u64) {
     driver.replication().wake_driver();
 }
 
+/// Whether nothing needs the regular checks of each [`UPDATES_PERIOD`]. Whatever ends that wakes
+/// the driver, or can wait for its next list of members.
+///
+/// After the first drain, all nodes of a cluster without replicas keep their streams. Those checks
+/// would double the CPU time of each idle one.
+pub(super) fn is_resting(registry: &Registry) -> bool {
+    let replication = registry.replication();
+    if registry.default_replication_factor() > 1
+        || registry.is_draining()
+        || replication.has_topics_with_updates()
+    {
+        return false;
+    }
+    let core = &replication.lock().core;
+    !core.homes().has_policy() && core.nodes_to_check(registry.clock().moment()).is_empty()
+}
+
 struct Driver {
     registry: Arc<Registry>,
     number: u64,
@@ -106,7 +123,8 @@ impl Driver {
         let clock = self.registry.clock();
         let wake = self.replication().lock().core.next_wake(clock.moment());
         let wake = wake.map_or(self.poll_members_at, |at| clock.instant(at));
-        wake.min(self.poll_members_at).min(self.send_updates_at)
+        let wake = wake.min(self.poll_members_at);
+        if is_resting(&self.registry) { wake } else { wake.min(self.send_updates_at) }
     }
 
     async fn wake(&mut self) {

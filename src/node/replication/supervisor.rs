@@ -30,8 +30,9 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     drivers.spawn(driver::run(Arc::clone(&registry), first));
     let mut busy_at_step = None;
     loop {
-        tokio::time::sleep(if replication.is_active() { STEP_MAX } else { DISK_WATCH_PERIOD })
-            .await;
+        let is_calm = busy_at_step.is_none() && driver::is_resting(&registry);
+        let is_urgent = replication.is_active() && !is_calm;
+        tokio::time::sleep(if is_urgent { STEP_MAX } else { DISK_WATCH_PERIOD }).await;
         while drivers.try_join_next().is_some() {}
         let state = &mut *replication.lock();
         let is_busy = state.core.has_work()
