@@ -123,7 +123,7 @@ impl Kind {
                 "Give all nodes the same -safety, and restart them one at a time."
             }
             Self::LookupFull => {
-                "Register some nsqds elsewhere, or delete the topics and channels that nobody needs."
+                "Register some nsqds elsewhere, or delete unused topics and channels."
             }
             Self::TwoNodes => "Add a third node.",
             Self::UnevenHomes => "Run `grapevine rebalance`.",

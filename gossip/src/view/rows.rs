@@ -114,7 +114,7 @@ impl Rows {
     }
 
     /// Whether a lookup port has deleted `topic` or one of its channels, although this node's nsqd
-    /// still has it. See [`Registrar::announce_again`](crate::registrar::Registrar::announce_again).
+    /// still has it. `Registrar::announce_again` undoes that.
     pub fn is_unlisted(&self, topic: &str) -> bool {
         self.unlisted_count.load(Ordering::Relaxed) > 0 && self.unlisted.contains(topic)
     }
