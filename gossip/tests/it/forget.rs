@@ -50,7 +50,8 @@ fn old_and_new_nodes_forget_a_member_after_its_own_time() {
 
 #[test]
 fn release_0_5_0_gets_no_new_message_and_an_idle_cluster_sends_none() {
-    let mut net = Net { recorded: Some(Vec::new()), ..Net::default() };
+    let mut net = Net::default();
+    net.recorded = Some(Vec::new());
     for (number, forget_after) in [(1, None), (2, Some(30)), (3, Some(30))] {
         start(&mut net, number, 1, forget_after);
     }
