@@ -189,6 +189,13 @@ impl Stops {
             }
             false
         });
+        // A member that was only cut off may have been forgotten meanwhile. Its settled entry would
+        // hide the next stop or death of the same process.
+        for member in members.iter().filter(|it| it.state != MemberState::Down) {
+            if self.has_died(member) {
+                self.remove(member.node);
+            }
+        }
         for member in members.iter().filter(|it| it.state == MemberState::Down) {
             let Some(record) = member.record.as_ref().filter(|_| only_here(member.node) > 0) else {
                 continue;
@@ -214,6 +221,11 @@ impl Stops {
             self.note(member.node, notice, now.saturating_sub(RESTART_SECONDS_MAX));
             down.insert(member.node, member.epoch);
         }
+    }
+
+    fn has_died(&self, member: &Member) -> bool {
+        let is_its_death = |it: &Entry| it.notice.has_died && it.notice.epoch == member.epoch;
+        self.table.lock().get(&member.node.0).is_some_and(is_its_death)
     }
 
     fn has_closed(&self, member: &Member) -> bool {
@@ -422,6 +434,19 @@ mod tests {
             assert_eq!([100, 101, 102].map(|now| expired(now + seconds)), [0, 1, 0]);
             assert!(!stops.has_messages_away());
         }
+    }
+
+    #[test]
+    fn a_node_that_was_forgotten_in_a_partition_is_reported_at_its_next_stop() {
+        let stops = Stops::default();
+        stops.note(NODE, StopNotice { has_died: true, ..notice(StopStage::Ended, 3) }, 0);
+        assert_eq!(stops.expire(100, 50, &[]).len(), 1);
+        let address = ([127, 0, 0, 1], 1).into();
+        let state = MemberState::Alive;
+        let back = Member { node: NODE, address, state, epoch: 5, version: 1, record: None };
+        stops.note_deaths(&[back], |_| 0, |_| 0, 101);
+        stops.note(NODE, notice(StopStage::Ended, 3), 102);
+        assert!(stops.has_messages_away());
     }
 
     #[test]

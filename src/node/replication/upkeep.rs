@@ -12,11 +12,15 @@ use crate::registry::Registry;
 /// Does the bookkeeping of chapters, scrubs the replicas, saves the cluster's settings, and notes
 /// that this node runs, for ever.
 pub(crate) async fn run(registry: Arc<Registry>) {
+    // The next start counts its absence from the last note, and must not take a mere restart for
+    // longer than `-forget-after`.
+    let alive_period =
+        (registry.replication().forget_after() / 8).clamp(MEMBERS_PERIOD, ALIVE_PERIOD);
     tokio::join!(
         super::bookkeeping::run(&registry),
         repeat(&registry, SCRUB_PERIOD, |executor| executor.scrub()),
         repeat(&registry, MEMBERS_PERIOD, |executor| executor.save_settings()),
-        repeat(&registry, ALIVE_PERIOD, |executor| executor.note_alive()),
+        repeat(&registry, alive_period, |executor| executor.note_alive()),
     );
 }
 

@@ -88,7 +88,10 @@ impl Replicator {
         for mut nodes in [counted, removed] {
             nodes.sort_unstable();
             for (_, node) in nodes.into_iter().rev().skip(FORGOTTEN_NODES_MAX) {
-                self.nodes.drop_entry(node);
+                // An old process may have gone only now, so that chapters still name its node.
+                if !self.liveness.is_gone(node) {
+                    self.nodes.drop_entry(node);
+                }
             }
         }
         self.absences.retain_announced(|node| self.nodes.get(node).is_some());
