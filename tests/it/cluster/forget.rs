@@ -88,7 +88,7 @@ fn dead_nodes_whose_replicas_are_rebuilt_are_no_obstacle_and_are_named() {
     let flags = ["-safety=machine", "-takeover-after=1s", "-repair-after=1s"];
     let mut cluster = Cluster::with(4, &flags);
     let (first, others) = cluster.nodes.split_first_mut().expect("four nodes");
-    set_policy(first, "topic = 't'\nonce = '10m'\nid = '/id'");
+    set_policy(first, "once = '10m'\nid = '/id'");
     assert_says(first, "create t/c", 0, "");
     eventually("a job is stored", || {
         first.post("/pub?topic=t&defer=30m", br#"{"id":"job"}"#).status == 200
