@@ -65,7 +65,8 @@ impl Cluster {
         let missing = active.filter(|it| !absences.has_announced(it));
         let missing = Vec::from_iter(missing.filter(|it| self.takes_announcements(it)).copied());
         let with_down = self.requests_for_down.0 > 0;
-        if missing.is_empty() && !with_down {
+        let pretends_older = self.producers.wire < ANNOUNCEMENTS_VERSION;
+        if missing.is_empty() && !with_down || pretends_older {
             return;
         }
 

@@ -200,11 +200,8 @@ impl Cluster {
         }
         let down = self.membership.down();
         let alive = self.membership.active().len() + 1;
-        if down.is_empty() || self.rng.random_range(0..alive) >= down.len() {
-            self.call_forgotten(now);
-            return;
-        }
-        if self.rng.random_ratio(1, FORGOTTEN_TURN) && self.call_forgotten(now) {
+        let is_due = !down.is_empty() && self.rng.random_range(0..alive) < down.len();
+        if self.call_forgotten(now, is_due) || !is_due {
             return;
         }
         let at = self.rng.random_range(0..down.len());
@@ -213,11 +210,15 @@ impl Cluster {
     }
 
     /// Calls a forgotten member, which may only be beyond a partition. Its side may have no seed
-    /// that runs. Returns whether there was a call.
-    fn call_forgotten(&mut self, now: Moment) -> bool {
+    /// that runs. It mostly gives way if the call to a member that is down `is_due`. Returns whether
+    /// there was a call.
+    fn call_forgotten(&mut self, now: Moment, is_due: bool) -> bool {
         let forgotten = self.membership.absences().addresses_to_call();
         let alive = self.membership.active().len() + 1;
         if forgotten.is_empty() || self.rng.random_range(0..alive) >= forgotten.len() {
+            return false;
+        }
+        if is_due && !self.rng.random_ratio(1, FORGOTTEN_TURN) {
             return false;
         }
         // Most addresses of a fleet are gone for good, so the latest ones get half of the calls.

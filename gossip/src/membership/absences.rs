@@ -152,11 +152,18 @@ impl Absences {
         }
     }
 
-    /// Notes that another node has had `member` as down for some time. What this node has seen
-    /// itself counts more, because the other one may have been cut off.
+    /// Notes that another node has had `member` as down for some time. If this node has met the
+    /// member, its own count holds, because the other one may have been cut off.
     pub(super) fn note_reported(&mut self, now: Moment, member: Identity, down_for: Duration) {
-        if !self.absent.contains_key(&member.node) {
-            self.insert(now, member, Source::OtherMember, down_for);
+        let has_met = self.has_announced(&member);
+        match self.absent.get_mut(&member.node) {
+            None => self.insert(now, member, Source::OtherMember, down_for),
+            // A late broadcast of the death has reached this node after its join.
+            Some(known) if !has_met && known.identity.epoch == member.epoch => {
+                known.down_before = down_for.max(known.down_for(now));
+                known.noted_at = now;
+            }
+            Some(_) => {}
         }
     }
 

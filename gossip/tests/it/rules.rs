@@ -425,6 +425,20 @@ fn at_most_64_members_are_remembered_for_the_next_start_and_not_all_the_time() {
 }
 
 #[test]
+fn a_member_stays_listed_as_down_for_its_forget_after_although_the_failure_detector_drops_it() {
+    let mut members = membership();
+    let at_day = |days: u64| Moment((days * 24 * 3600 + 2) * SECOND);
+    members.apply(at_day(0), &[alive(identity(2, 9, 2))], false);
+    members.declare_down(at_day(0), identity(2, 9, 2));
+    for (day, down) in [(0, 1), (2, 1), (6, 1), (8, 0)] {
+        members.handle_due(at_day(day));
+        members.tick(at_day(day));
+        assert_eq!(members.down().len(), down, "on day {day}");
+    }
+    assert!(members.known_count() == 0 && members.knows(identity(2, 9, 2).node));
+}
+
+#[test]
 fn the_failure_detector_drops_a_member_that_is_down_after_a_day() {
     let mut members = membership();
     let at = |seconds: u64| Moment(seconds * SECOND);
