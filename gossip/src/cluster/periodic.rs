@@ -210,8 +210,8 @@ impl Cluster {
     }
 
     /// Calls a forgotten member, which may only be beyond a partition. Its side may have no seed
-    /// that runs. It mostly gives way if the call to a member that is down `is_due`. Returns whether
-    /// there was a call.
+    /// that runs. It mostly gives way if the call to a member that is down `is_due`. Returns
+    /// whether there was a call.
     fn call_forgotten(&mut self, now: Moment, is_due: bool) -> bool {
         let forgotten = self.membership.absences().addresses_to_call();
         let alive = self.membership.active().len() + 1;

@@ -231,7 +231,8 @@ fn the_nodes_that_left_last_are_remembered() {
     let latest = NodeId(100_000 - MEMBERS_MAX as u64);
     let first = NodeId(100_000);
     assert!(!membership.mark_left(now, latest, 9 + MEMBERS_MAX as u64), "still known");
-    assert!(membership.mark_left(now, first, 9), "forgotten");
+    assert!(!membership.left().contains_key(&first), "forgotten");
+    assert!(!membership.mark_left(now, first, 9), "it does not push out a later one");
 }
 
 #[test]
