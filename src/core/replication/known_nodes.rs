@@ -148,6 +148,8 @@ impl KnownNodes {
             let least = self.iter().min_by_key(|(_, it)| (it.status.is_expected(), it.epoch));
             let (least, _) = least.expect("the table is not empty");
             self.entries.remove(&least);
+            // Otherwise nodes with full tables would pass such an entry on for ever.
+            return least != node;
         }
         true
     }
@@ -242,5 +244,7 @@ mod tests {
             table.merge(NodeId(100 + number), KnownNode::started(1, Vec::new()));
         }
         assert_eq!((table.get(NODE), table.iter().count()), (None, KNOWN_NODES_MAX));
+        let replaced = KnownNode::started(9, Vec::new()).with_status(NodeStatus::Replaced);
+        assert!(!table.merge(NODE, replaced), "it is dropped again at once");
     }
 }

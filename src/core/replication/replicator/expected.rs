@@ -21,6 +21,10 @@ use crate::known_nodes::{KnownNode, KnownNodes, NodeStatus};
 /// list that one as alive for some seconds more.
 const PREDECESSOR_SEARCH_MAX: Duration = Duration::from_secs(30);
 
+/// To how many nodes each one passes on that a node is no longer expected. If all told all, a stop
+/// among 200 nodes would cost 40,000 frames.
+const PASSED_ON_MAX: usize = 12;
+
 /// A node that is expected, and does not run or is out of reach.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct AbsentNode {
@@ -190,6 +194,16 @@ impl Replicator {
         }
     }
 
+    /// Tells the nodes that follow this one by id. They do the same, so the entries go all around.
+    fn pass_on(&mut self, entries: &[(NodeId, KnownNode)]) {
+        let around = self.streams.range(self.me..).chain(self.streams.range(..self.me));
+        let mut next = Vec::from_iter(around.map(|(node, _)| *node).take(PASSED_ON_MAX));
+        next.sort_unstable();
+        for to in next {
+            self.send_nodes(to, entries.to_vec());
+        }
+    }
+
     pub(super) fn stop_waiting_for(&mut self, now: Moment, node: NodeId) {
         self.homes.end_warnings_about(node);
         self.active.insert_all();
@@ -257,7 +271,7 @@ impl Replicator {
             }
         }
         if !removed.is_empty() {
-            self.tell_all_nodes(&removed);
+            self.pass_on(&removed);
         }
         Ok(())
     }
