@@ -1,7 +1,7 @@
 //! `grapevine members forget`: tells all nodes that others will not return.
 
 use grapevine_admin::health::{
-    Absent, Cause, Health, MissingNode, NodeHealth, Selection, SurveyedNode,
+    Absent, Cause, Health, Kind, MissingNode, NodeHealth, Selection, Stop, SurveyedNode,
 };
 use grapevine_admin::words::{counted, counted_are, escaped};
 use grapevine_process::node_names::address_of;
@@ -42,9 +42,7 @@ impl Gone {
         };
         let name = address_of(name).unwrap_or(name);
         if let Some(stop) = health.stopped.iter().find(|it| it.node == name || it.name == name) {
-            let cost =
-                format!("{} stored only on its disk", counted_are(stop.only_here, "message"));
-            return Ok(Self { id: stop.node.clone(), name: stop.name.clone(), cost });
+            return Ok(Self::of_stop(stop));
         }
         let mut absent = unlisted(heard, members);
         absent
@@ -53,15 +51,29 @@ impl Gone {
             .ok_or(error)
     }
 
-    /// All nodes that have died. One that was stopped cleanly may only be restarting.
+    /// All nodes that have died, and the stopped ones that `status` reports as a problem. Other
+    /// stopped nodes may only be restarting.
     fn all_down(heard: &[SurveyedNode], members: &[Member]) -> Vec<Self> {
         let health = Health::of(heard, &survey::clock());
         let down = members.iter().filter(|it| it.is_down());
         let mut all = Vec::from_iter(down.map(|member| Self::of_member(&health, member)));
+        let is_overdue = |name: &str| {
+            let mut stops = health.troubles.iter();
+            stops.any(|it| {
+                matches!(it.kind, Kind::Stopped | Kind::Missing)
+                    && it.nodes.iter().any(|node| node == name)
+            })
+        };
+        for stop in health.stopped.iter().filter(|stop| is_overdue(&stop.name)) {
+            if all.iter().all(|it| it.id != stop.node) {
+                all.push(Self::of_stop(stop));
+            }
+        }
         let missing = health.missing.nodes();
         for absent in unlisted(heard, members) {
             let cause = missing.iter().find(|it| it.id() == absent.node).map(MissingNode::cause);
-            if cause != Some(Cause::Stopped) && all.iter().all(|it| it.id != absent.node) {
+            let is_restarting = cause == Some(Cause::Stopped) && !is_overdue(&absent.name);
+            if !is_restarting && all.iter().all(|it| it.id != absent.node) {
                 all.push(Self::of_absent(absent));
             }
         }
@@ -79,6 +91,11 @@ impl Gone {
         let node = health.nodes.iter().find(|it| it.id == down.node);
         let cost = node.map_or(UNKNOWN_COST.to_owned(), NodeHealth::cost_of_forgetting);
         Self { id: down.node.clone(), name: down.name(), cost }
+    }
+
+    fn of_stop(stop: &Stop) -> Self {
+        let cost = format!("{} stored only on its disk", counted_are(stop.only_here, "message"));
+        Self { id: stop.node.clone(), name: stop.name.clone(), cost }
     }
 
     fn of_absent(absent: &Absent) -> Self {
@@ -176,5 +193,26 @@ mod tests {
         let report = grapevine_admin::health::Report { absent, ..Default::default() };
         let heard = SurveyedNode { answer: Some(Ok(report)), ..Default::default() };
         assert_eq!(Gone::find(&[heard], &[nameless], "n1:4151").unwrap().id, "a");
+    }
+
+    #[test]
+    fn all_that_are_down_include_stopped_nodes_unless_they_may_be_restarting() {
+        use grapevine_admin::health::{RESTART_SECONDS_MAX, Report, StopStage};
+
+        let stop = |node: &str, seconds, only_here| Stop {
+            node: node.to_owned(),
+            name: format!("{node}:4151"),
+            stage: StopStage::Ended,
+            seconds,
+            only_here,
+            ..Stop::default()
+        };
+        let long = RESTART_SECONDS_MAX;
+        let stops = vec![stop("a", long, 3), stop("b", long, 0), stop("c", 1, 3), stop("d", 1, 0)];
+        let absent = stops.iter().map(|it| Absent { node: it.node.clone(), name: it.name.clone() });
+        let report = Report { absent: absent.collect(), stops, ..Report::default() };
+        let heard = SurveyedNode { answer: Some(Ok(report)), ..Default::default() };
+        let all = Gone::all_down(&[heard], &[]);
+        assert_eq!(Vec::from_iter(all.iter().map(|it| &*it.id)), ["a", "b"]);
     }
 }
