@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{Moment, is_ephemeral};
 
+use crate::NodeId;
 use crate::catalogue::Catalogue;
 use crate::change_request::{Audience, ChangeKind, ChangeRequest};
 use crate::cluster::ClusterTime;
@@ -229,6 +230,17 @@ impl Registrar<'_> {
 
     /// Drops the name of a topic or channel, if this node keeps it for the cluster.
     pub fn forget_name(&mut self, topic: &str, channel: Option<&str>) {
+        self.drop_kept_name(topic, channel);
+        // The node that got the deletion may have joined after an owner's death. It then cannot
+        // name that owner, so each node hides the name in the states of dead owners itself.
+        for owner in self.catalogue.other_owners(topic) {
+            if self.catalogue.running_node_state(owner).is_none() {
+                self.request_deletion(owner, topic, channel, Audience::Nobody);
+            }
+        }
+    }
+
+    fn drop_kept_name(&mut self, topic: &str, channel: Option<&str>) {
         self.catalogue.drop_names(topic, channel, self.now.at);
         for key in self.keys_of(ProducerId::NAMES, topic, channel) {
             self.write(key, None);
@@ -238,7 +250,7 @@ impl Registrar<'_> {
     /// Deletes the name of a topic or channel wherever it is kept without an nsqd that runs. An
     /// nsqd that has the topic or channel stays listed, so that consumers find its messages.
     pub fn delete_name(&mut self, topic: &str, channel: Option<&str>) {
-        self.forget_name(topic, channel);
+        self.drop_kept_name(topic, channel);
         let name = Key::new(ProducerId::NAMES, topic, channel.unwrap_or_default());
         for owner in self.catalogue.other_owners(topic) {
             let Some(node_state) = self.catalogue.node_state(owner) else { continue };
@@ -247,16 +259,28 @@ impl Registrar<'_> {
                 None => Audience::Members,
                 Some(_) => continue,
             };
-            let change_request = ChangeRequest {
-                owner,
-                epoch: node_state.epoch,
-                as_of: node_state.ver,
-                topic: topic.into(),
-                what: ChangeKind::delete(channel),
-            };
-            if change_request.applies_to(node_state) {
-                self.catalogue.change_request(change_request, audience, self.now.at);
-            }
+            self.request_deletion(owner, topic, channel, audience);
+        }
+    }
+
+    /// Requests that `owner` deletes a topic or channel, if its state has it.
+    fn request_deletion(
+        &mut self,
+        owner: NodeId,
+        topic: &str,
+        channel: Option<&str>,
+        audience: Audience,
+    ) {
+        let Some(node_state) = self.catalogue.node_state(owner) else { return };
+        let change_request = ChangeRequest {
+            owner,
+            epoch: node_state.epoch,
+            as_of: node_state.ver,
+            topic: topic.into(),
+            what: ChangeKind::delete(channel),
+        };
+        if change_request.applies_to(node_state) {
+            self.catalogue.change_request(change_request, audience, self.now.at);
         }
     }
 
