@@ -23,6 +23,7 @@
 //! | `procedures` | with `procedures`: the operator's steps |
 //! | `requests` | with `cluster_requests`: what operators have asked of all nodes |
 //! | `replays` | with `retention`: the rules R19 to R21 |
+//! | `absences` | with `forget_after`: who has seen which node when, for the rules F1 to F4 |
 //! | `year` | with `week`: the rules Y1 to Y3 |
 //! | `named` | topics by name with real policies, which the ledgers do not follow |
 //! | `workers` | with `everything`: each job as clients see it, and the rules W1 to W5 |
@@ -30,6 +31,7 @@
 //!
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
 
+pub(crate) mod absences;
 pub(crate) mod clients;
 mod counters;
 pub(crate) mod disk_space;
@@ -71,6 +73,7 @@ use grapevine_replication::{Chapter, Leaving};
 
 use crate::plan::{BrokerPlan, DiskFate, Durability, Fault, Plan};
 use crate::rng::Domain;
+use absences::Absences;
 use clients::{Clients, Consumer};
 use counters::Counters;
 use disk_space::DiskSpace;
@@ -125,6 +128,13 @@ pub(crate) struct Host {
     pub(crate) is_drained: bool,
     /// Set while its process is about to end, and not only drains.
     pub(crate) stop: Option<Stop>,
+    /// Whether its last process has ended by a stop, and has said that it left nothing behind.
+    pub(crate) has_left_nothing: bool,
+    /// When its last process ended (ns of the run).
+    pub(crate) down_since: u64,
+    /// The chapters that were too old for delivery at its start, and that no other node has
+    /// known since.
+    pub(crate) old_chapters: BTreeSet<Chapter>,
     /// Whether its gateway takes no more consumers, because of that stop.
     pub(crate) is_gateway_stopping: bool,
     /// When that stop began to move its homes (ns of the run).
@@ -186,6 +196,7 @@ pub(crate) struct Brokers {
     pub(crate) replica_ledger: ReplicaLedger,
     /// With homes: the messages as their publishers see them.
     pub(crate) home_ledger: HomeLedger,
+    pub(crate) absences: Absences,
     /// Set if one node of the run is sick.
     pub(crate) progress: Option<homes::Progress>,
     /// `None`: publishers send a random load.
@@ -255,6 +266,7 @@ impl Brokers {
             jobs: JobLedger::default(),
             replica_ledger: ReplicaLedger::default(),
             home_ledger: HomeLedger::default(),
+            absences: Absences::default(),
             progress: homes::Progress::of(plan, &broker),
             workers: named
                 .as_ref()

@@ -17,9 +17,9 @@ const TRANSITIONS: [&str; 3] = ["member_up", "member_down", "member_left"];
 /// Membership changes, each with the faults that were active then.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pairs {
-    in_force: u16,
+    in_force: u32,
     /// Flags of fault classes, by transition.
-    met: [u16; TRANSITIONS.len()],
+    met: [u32; TRANSITIONS.len()],
 }
 
 impl Pairs {

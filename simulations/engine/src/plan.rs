@@ -190,6 +190,9 @@ pub struct Workload {
     pub bursts: f64,
     /// Number of channels per topic that churn uses.
     pub channels: usize,
+    /// Share of the changes of channels that concern ephemeral ones.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ephemeral: f64,
     /// `/lookup` requests per second, at random nodes. Each answer is checked.
     pub lookups: f64,
     /// Foreign producers (stock nsqds that register over TCP) per node.
@@ -312,6 +315,12 @@ pub struct BrokerPlan {
     /// `--repair-after`.
     #[serde(default = "first_repair_after", skip_serializing_if = "is_first_repair_after")]
     pub repair_after: Duration,
+    /// `--forget-after` of the first node; see [`Self::forget_after_at`]. `None`: the default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub forget_after: Option<Duration>,
+    /// Whether `min_replicas` comes from `--safety`, which fits it to the size of the cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_safety: bool,
     /// Number of zones, over which the nodes are spread in turn; 0: none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub zones: usize,
@@ -355,6 +364,17 @@ pub struct BrokerPlan {
 impl BrokerPlan {
     /// `repair_after` of plans and scenarios from before it could be set.
     pub const FIRST_REPAIR_AFTER: Duration = Duration::from_secs(8);
+
+    /// The `--forget-after` of a node. Every second one has twice the time, so that the rules tell
+    /// the value that a node has announced from that of the node that waits for it.
+    pub(crate) fn forget_after_at(&self, node: usize) -> Duration {
+        match self.forget_after {
+            Some(time) if node.is_multiple_of(2) => time,
+            Some(time) => 2 * time,
+            None if self.has_weeks() => self.week * crate::broker::year::FORGET_WEEKS,
+            None => grapevine_replication::Config::default().forget_after,
+        }
+    }
 
     /// Whether the nodes run replication, so that any node may deliver a message.
     pub(crate) const fn is_replicated(&self) -> bool {

@@ -23,6 +23,7 @@ mod outputs;
 mod progress;
 mod queue;
 mod record;
+mod replacements;
 mod samples;
 mod streams;
 mod work;
@@ -256,6 +257,8 @@ impl<'r> World<'r> {
             Event::Task { node, task, .. } => self.run_task(node as usize, task),
             Event::Begin { fault } => self.begin_fault(fault as usize),
             Event::End { fault } => self.end_fault(fault as usize),
+            Event::Remove { fault } => self.remove_machine(fault as usize),
+            Event::Add { fault } => self.add_machine(fault as usize),
             Event::Junk { fault, number } => self.junk(fault as usize, number),
             Event::Churn { number } => self.churn(number),
             Event::Lookup { number } => self.lookup(number),
@@ -385,6 +388,9 @@ impl<'r> World<'r> {
             self.perform(index, output)?;
         }
         let node = &mut self.nodes[index];
+        if let (Some(cluster), Some(rows)) = (&mut node.cluster, &node.rows) {
+            cluster.publish_rows(rows);
+        }
         if let Some(per_input) = node.slow {
             node.busy_until = self.now.saturating_add(per_input);
             return self.go_on(index);
@@ -409,6 +415,7 @@ impl<'r> World<'r> {
     fn check_all(&mut self) -> Result<(), Violation> {
         self.after(CHECK_PERIOD, Event::CheckAll);
         self.sample_replicas();
+        self.check_absences()?;
         let now = self.moment();
         let views: Vec<NodeView<'_>> = self.nodes.iter().map(Node::view).collect();
         self.oracle.check_all(&views, now)

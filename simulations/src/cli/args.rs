@@ -351,6 +351,8 @@ pub enum SetName {
     Replays,
     /// Bugs in which two features meet, for the scenario everything
     Everything,
+    /// Bugs that show where machines come and go, for the scenario fleet
+    Fleet,
     /// All bugs that need no brokers
     All,
 }

@@ -84,6 +84,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Year => &[Set::Year],
             SetName::Replays => &[Set::Replays],
             SetName::Everything => &[Set::Everything],
+            SetName::Fleet => &[Set::Fleet],
             SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };
         return Ok(sets.iter().flat_map(|&set| Mutant::on(set)).collect());

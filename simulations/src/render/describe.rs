@@ -104,6 +104,10 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
         }
         Fault::Start { .. } => format!("node {node} joins"),
         Fault::Leave { .. } => format!("node {node} leaves gracefully"),
+        Fault::Replace { is_graceful, gap, .. } => {
+            let how = if *is_graceful { "stops" } else { "is lost with its disk" };
+            format!("node {node} {how}, and a new machine replaces it {} later", text::time(*gap))
+        }
         Fault::Snapshot { age, .. } => {
             format!("node {node} goes back to a snapshot of {} ago", text::time(*age))
         }

@@ -66,6 +66,7 @@ builtins! {
     "growth"
     "jobs"
     "year"
+    "fleet"
     "replays"
     "everything"
 }

@@ -11,7 +11,7 @@ use super::nodes::NodeSet;
 use crate::plan::{BrokerPlan, Deployment, Durability, Everything, NamedTopic, NodeSettings};
 
 /// The keys of the random load, with what takes their place.
-const OF_RANDOM_LOAD: [(&str, &str); 20] = [
+const OF_RANDOM_LOAD: [(&str, &str); 21] = [
     ("everything", "it draws a topic and its policies itself"),
     ("publish", "give each topic a rate"),
     ("channels", "name the channels of each topic"),
@@ -31,6 +31,7 @@ const OF_RANDOM_LOAD: [(&str, &str); 20] = [
     ("backoff", "their deliveries are not paced"),
     ("max_rate", "their deliveries are not paced"),
     ("max_in_flight", "their deliveries are not paced"),
+    ("safety", "set min_replicas"),
     ("hands_over", "draining nodes always hand them over"),
 ];
 
@@ -39,7 +40,8 @@ const OF_NAMED_TOPICS: [&str; 6] =
     ["policies", "node", "consumer_lag", "consumer_poll", "replication_timeout", "mem_queue_size"];
 
 /// The keys that `everything` draws itself, or that its rules cannot judge.
-const NOT_WITH_EVERYTHING: [&str; 13] = [
+const NOT_WITH_EVERYTHING: [&str; 14] = [
+    "safety",
     "policy",
     "homes",
     "retention",

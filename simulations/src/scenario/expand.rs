@@ -232,6 +232,7 @@ fn length(timed: &TimedFault) -> Option<Duration> {
     let length = match &timed.fault {
         Fault::Crash { restart, .. } | Fault::Leave { restart, .. } => *restart,
         Fault::Burst { delete_after, .. } => *delete_after,
+        Fault::Replace { gap, .. } => Some(*gap),
         _ => timed.lasts,
     };
     length.filter(|length| !length.is_zero())
@@ -296,6 +297,7 @@ fn workload(table: &Key<'_>, foreign: usize) -> Workload {
         register: churn.or("register", 0.6),
         bursts: churn.or("bursts", 0.0),
         channels: churn.count("channels", 3),
+        ephemeral: churn.or("ephemeral", 0.0),
         lookups: rate(table.get("lookups")).unwrap_or(5.0),
         foreign: table.count("foreign", 0).max(foreign),
         initial: table.count("initial", 2),
@@ -356,6 +358,8 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
     let week = table.or("week", seconds(0));
     let replicas = table.count("replicas", 1);
     let gateway = table.get("gateway");
+    let safety = table.get("safety");
+    let has_safety = replicas > 1 && safety.flag().unwrap_or_else(|| is_sometimes(&safety));
     BrokerPlan {
         durability: variant(&table.get("durability"), &Durability::ANY)
             .unwrap_or(Durability::Kernel),
@@ -372,8 +376,10 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
         replicas,
         min_replicas: match table.get("min_replicas").string() {
             Some("all") => replicas,
-            _ => table.count("min_replicas", 1),
+            _ => table.count("min_replicas", 1).max(if has_safety { 2 } else { 0 }),
         },
+        has_safety,
+        forget_after: table.get("forget_after").draw(),
         takeover_after: table.or("takeover_after", takeover_after),
         drain_on_stop: table.or("drain_on_stop", seconds(0)),
         disk_delay: table.or("disk_delay", seconds(0)),

@@ -52,7 +52,7 @@ enum Length {
 }
 
 /// Each action that a `[[fault]]` may have: its key, its length, and its faults.
-const ACTIONS: [(&str, Length, Make); 23] = {
+const ACTIONS: [(&str, Length, Make); 24] = {
     use Length::{AtOnce, Lasts};
     use Make::{AtNode, Itself, Repairs, Where};
     [
@@ -68,6 +68,7 @@ const ACTIONS: [(&str, Length, Make); 23] = {
         ("crash", AtOnce, AtNode(|of, node| crash(of, node, of.get("restart").draw()))),
         ("restart", AtOnce, AtNode(|of, node| crash(of, node, Some(of.or("down", 100 * MS))))),
         ("leave", AtOnce, AtNode(leave)),
+        ("replace", AtOnce, AtNode(replace)),
         ("start", AtOnce, AtNode(|_, node| Ok(Fault::Start { node }))),
         ("new_address", AtOnce, AtNode(|_, node| Ok(Fault::NewAddress { node }))),
         ("snapshot", AtOnce, AtNode(|of, node| Ok(Fault::Snapshot { node, age: of.of("age") }))),
@@ -289,6 +290,11 @@ fn crash(of: &Key<'_>, node: usize, restart: Option<Duration>) -> Checked<Fault>
 
 fn leave(of: &Key<'_>, node: usize) -> Checked<Fault> {
     Ok(Fault::Leave { node, restart: of.get("restart").draw() })
+}
+
+fn replace(of: &Key<'_>, node: usize) -> Checked<Fault> {
+    let is_graceful = of.get("graceful").flag().unwrap_or(true);
+    Ok(Fault::Replace { node, is_graceful, gap: of.or("gap", SECOND) })
 }
 
 fn clock(of: &Key<'_>, node: usize) -> Checked<Fault> {

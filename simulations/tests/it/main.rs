@@ -2,6 +2,7 @@
 
 mod brokers;
 mod expectations;
+mod fleet;
 mod gossip;
 mod operators;
 mod page;

@@ -287,6 +287,7 @@ fn each_kind_of_simulation_passes_a_short_run() {
         "growth",
         "jobs",
         "replays",
+        "fleet",
     ];
     for name in of_gossip.into_iter().chain(of_brokers) {
         let scenario = builtin::find(name).expect("it is built in");

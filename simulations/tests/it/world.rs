@@ -358,6 +358,8 @@ fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
         takeover_after: secs(3),
         drain_on_stop: Duration::ZERO,
         hands_over: false,
+        forget_after: None,
+        has_safety: false,
         procedures: false,
         week: Duration::ZERO,
         homes: None,

@@ -149,6 +149,13 @@ pub const POINTS: &[&str] = &[
     "retention_set_late",
     "retained_deleted_for_space",
     "disk_ran_full",
+    // What lasts longer than `forget_after`. The simulator marks these too.
+    "absence_outlasts_forget_after",
+    "partition_outlasts_forget_after",
+    "deletion_outlasts_forget_after",
+    "return_after_forget_after",
+    "old_replica_held_back",
+    "alone_with_safety",
 ];
 
 /// Every site that [`buggify!`](crate::buggify!) asks about, named after the deviation. A name

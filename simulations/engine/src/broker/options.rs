@@ -9,7 +9,7 @@ use grapevine_storage::Mode;
 
 use super::process::replication::ReplicationOptions;
 use super::process::{Options, TopicOptions};
-use super::{Brokers, policies, year};
+use super::{Brokers, policies};
 use crate::plan::{Durability, NamedTopic};
 use crate::rng::Domain;
 
@@ -107,10 +107,8 @@ impl Brokers {
                 config: Config {
                     takeover_after: self.plan.takeover_after,
                     repair_after: self.plan.repair_after,
-                    forget_after: match self.plan.has_weeks() {
-                        true => self.plan.week * year::FORGET_WEEKS,
-                        false => Config::default().forget_after,
-                    },
+                    forget_after: self.plan.forget_after_at(index),
+                    has_safety: self.plan.has_safety,
                     is_fsync: self.is_fsync(),
                     min_replicas: u8::try_from(self.plan.min_replicas).unwrap_or(u8::MAX),
                     ..Config::default()

@@ -20,6 +20,8 @@ pub(crate) enum Procedure {
     ReturnWithEmptyDisk(usize),
     /// The machine is lost for good.
     Forget(usize),
+    /// An autoscaler kills the machine, and adds one under a new name. Nobody forgets the old one.
+    ReplaceByKill(usize),
     RollingRestart(Vec<usize>),
     /// A rolling restart by a supervisor that does not wait for a clean stop.
     RollingKill(Vec<usize>),
@@ -38,6 +40,7 @@ pub(crate) enum Step {
     AwaitEnd(usize),
     Start(usize),
     Wipe { node: usize, keeps_address: bool },
+    Vanish(usize),
     Forget(usize),
     RaiseFactor,
     AwaitReplicas,
@@ -53,6 +56,7 @@ impl Step {
             | Self::AwaitEnd(node)
             | Self::Start(node)
             | Self::Wipe { node, .. }
+            | Self::Vanish(node)
             | Self::Forget(node) => Some(node),
             Self::RaiseFactor | Self::AwaitReplicas => None,
         }
@@ -94,6 +98,9 @@ impl Procedure {
             }
             Self::Forget(node) => {
                 vec![Wipe { node, keeps_address: false }, Step::Forget(node), AwaitReplicas]
+            }
+            Self::ReplaceByKill(node) => {
+                vec![AwaitReplicas, Step::Vanish(node), Start(node), AwaitReplicas]
             }
             Self::RollingRestart(nodes) => {
                 let restart = |node| [Stop(node), AwaitEnd(node), Start(node), AwaitReplicas];

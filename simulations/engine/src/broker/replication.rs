@@ -6,6 +6,7 @@
 mod chapters;
 mod order;
 mod records;
+mod removals;
 mod replays;
 
 use std::collections::{BTreeMap, BTreeSet};

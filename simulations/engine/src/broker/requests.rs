@@ -122,6 +122,16 @@ impl RequestLedger {
         self.members.insert(node);
     }
 
+    /// Notes that a new node will take this place, and has yet to join.
+    pub(crate) fn machine_removed(&mut self, node: usize) {
+        self.members.remove(&node);
+    }
+
+    /// When the first deletion was requested (ns of the run).
+    pub(crate) fn first_deletion_at(&self) -> Option<u64> {
+        self.made.iter().find(|it| it.request == Request::Delete).map(|it| it.at)
+    }
+
     /// The number of nodes that have joined.
     pub(crate) fn members(&self) -> usize {
         self.members.len()

@@ -91,8 +91,9 @@ impl Streams {
 
     /// The nodes to which `node` has a stream.
     pub(crate) fn of(&self, node: usize) -> Vec<usize> {
-        let pairs = self.by_pair.keys().filter(|(a, b)| *a == node || *b == node);
-        pairs.map(|&(a, b)| if a == node { b } else { a }).collect()
+        let lower = (0..node).filter(|other| self.is_open(*other, node));
+        let higher = self.by_pair.range((node, node)..(node + 1, 0)).map(|(pair, _)| pair.1);
+        lower.chain(higher).collect()
     }
 
     /// Adds a frame from `from` to `to`, which arrives after `delay` and behind all others. Returns

@@ -115,6 +115,7 @@ impl NodeStates {
                 disk: DiskFate::Old(_) | DiskFate::Lose | DiskFate::Destroyed,
                 ..
             }
+            | Fault::Replace { node, .. }
             | Fault::Disk { node, trouble: DiskTrouble::Torn(_) | DiskTrouble::FsyncLies } => {
                 [node, node]
             }

@@ -146,6 +146,7 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
         ("workload.churn.rate", Rate(work.churn)),
         ("workload.churn.register", Share(work.register)),
         ("workload.churn.bursts", Share(work.bursts)),
+        ("workload.churn.ephemeral", Share(work.ephemeral)),
         ("workload.churn.channels", Count(work.channels, CHANNELS_MAX)),
         ("workload.lookups", Rate(work.lookups)),
         ("workload.foreign", Count(work.foreign, CLIENTS_MAX)),
@@ -204,7 +205,7 @@ const DELIVERY_LIMIT_MAX: usize = 1_000_000;
 /// Limits of `broker.week`. A shorter week would be over before its restarts.
 const WEEKS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(7 * 24 * 3600));
 
-fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 29] {
+fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 30] {
     use Amount::{Count, Rate, Share, Span};
     let BrokerPlan { publish, deferred, requeue, timeout, .. } = *broker;
     // Named topics have replication factors of their own.
@@ -229,6 +230,7 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 29] {
         ("broker.min_replicas", Count(broker.min_replicas, min_replicas_max)),
         ("broker.takeover_after", Span(broker.takeover_after, DEFERRALS)),
         ("broker.repair_after", Span(broker.repair_after, DEFERRALS)),
+        ("broker.forget_after", Span(broker.forget_after.unwrap_or(PERIODS.0), PERIODS)),
         ("broker.sync_time", Span(broker.sync_time, DEFERRALS)),
         ("broker.week", Span(broker.week, if broker.has_weeks() { WEEKS } else { DEFERRALS })),
         ("broker.zones", Count(broker.zones, CLIENTS_MAX)),

@@ -61,6 +61,15 @@ pub enum Fault {
     Start { node: usize },
     /// The node leaves the cluster and ends.
     Leave { node: usize, restart: Option<Duration> },
+    /// The machine is removed with its disk. A new node takes its place, under another name and at
+    /// another address.
+    Replace {
+        node: usize,
+        /// Whether its node stops first. Otherwise the machine vanishes without a word.
+        is_graceful: bool,
+        /// Time from the end of the old node to the start of the new one.
+        gap: Duration,
+    },
     /// The process is stopped: timers do not fire and the socket buffer fills. Lasts.
     Pause { node: usize },
     /// Other brokers cannot connect to this one. Gossip and its own connections work. Lasts.
@@ -138,6 +147,7 @@ kinds! {
     Self::Crash { node, .. } => "crash", Crash, None, Some(node);
     Self::Start { node } => "start", Move, None, Some(node);
     Self::Leave { node, .. } => "leave", Move, None, Some(node);
+    Self::Replace { node, .. } => "replace", Move, None, Some(node);
     Self::Pause { node } => "pause", Pause, Heavy, Some(node);
     Self::Firewall { node } => "firewall", Other, None, Some(node);
     Self::NewAddress { node } => "new_address", Other, Heavy, Some(node);

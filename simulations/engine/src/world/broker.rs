@@ -22,6 +22,7 @@ use crate::broker::{Brokers, KNOWN_AFTER, LocalTopic, NameChange, PUBLISH, names
 use crate::outcome::Violation;
 use crate::trace::What;
 
+mod absences;
 mod creations;
 mod credits;
 mod delivery;
@@ -44,6 +45,7 @@ mod order;
 mod policies;
 mod procedures;
 mod publishers;
+mod removals;
 mod replays;
 mod replication;
 mod replication_checks;
@@ -192,6 +194,8 @@ impl World<'_> {
             BrokerEvent::ReplicationTick { number } => self.replication_tick(b, index, number)?,
             BrokerEvent::Frame { from, number } => self.receive_frame(b, index, from, number)?,
             BrokerEvent::Lost { of } => self.stream_lost(b, index, of as usize)?,
+            BrokerEvent::Vanished { node } => self.end_stream_to(b, index, node)?,
+            BrokerEvent::Partitioned { fault } => self.end_cut_streams(b, fault as usize)?,
             // These may end or start a process, which needs the brokers in their place.
             BrokerEvent::StopStep | BrokerEvent::Procedure => {}
             BrokerEvent::Week { number } => self.end_week(b, number)?,

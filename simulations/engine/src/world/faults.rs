@@ -48,9 +48,18 @@ impl World<'_> {
     fn apply_fault(&mut self, index: usize, fault: Fault) -> Result<(), Violation> {
         let fault_number = index as u32;
         match fault {
-            Fault::Partition(_) | Fault::Link { .. } => self.update_network(),
+            Fault::Partition(_) => {
+                self.probe_partition(index);
+                self.update_network();
+            }
+            Fault::Link { .. } => self.update_network(),
 
             Fault::Crash { node, .. } if self.is_operated(node) => self.end_now(index),
+            Fault::Replace { node, .. } if self.is_operated(node) => self.end_now(index),
+            Fault::Leave { node, .. } if self.nodes[node].is_being_replaced => self.end_now(index),
+            Fault::Replace { node, is_graceful, .. } => {
+                return self.begin_replacement(index, node, is_graceful);
+            }
             Fault::Crash { node, restart, disk, moves } => {
                 self.crash(node, disk, moves);
                 self.restart_later(node, restart, fault_number);
@@ -138,6 +147,7 @@ impl World<'_> {
             Fault::Crash { .. }
             | Fault::Start { .. }
             | Fault::Leave { .. }
+            | Fault::Replace { .. }
             | Fault::Firewall { .. }
             | Fault::Junk { .. }
             | Fault::Snapshot { .. }
@@ -195,9 +205,11 @@ impl World<'_> {
         }
     }
 
-    /// Whether a procedure stops a node or has removed it, so that no fault may start or end it.
+    /// Whether a procedure or a replacement stops a node or has removed it, so that no other fault
+    /// may start or end it.
     pub(super) fn is_operated(&self, node: usize) -> bool {
-        self.nodes[node].has_left && self.brokers.as_ref().is_some_and(|b| b.plan.procedures)
+        let has_procedures = self.brokers.as_ref().is_some_and(|b| b.plan.procedures);
+        self.nodes[node].is_being_replaced || self.nodes[node].has_left && has_procedures
     }
 
     fn restart_later(&mut self, node: usize, restart: Option<Duration>, fault: u32) {

@@ -83,7 +83,7 @@ pub(crate) fn producer(index: usize, foreign: usize) -> Producer {
 
 /// The nsqd whose record [`producer`] has made.
 pub(super) fn nsqd_of(producer: &Producer) -> Option<Nsqd> {
-    let node = producer.hostname.strip_prefix("node-")?.parse().ok()?;
+    let node = producer.hostname.strip_prefix("node-")?.split('-').next()?.parse().ok()?;
     Some(Nsqd { node, foreign: usize::from(producer.tcp_port.checked_sub(4150)? / 10) })
 }
 

@@ -6,11 +6,12 @@ use grapevine_gossip::catalogue::StoredNames;
 use grapevine_gossip::cluster::{Boot, Cluster};
 use grapevine_gossip::config::{Profile, Timings};
 use grapevine_gossip::identity::next_epoch;
+use grapevine_gossip::view::Rows;
 use grapevine_gossip::{NodeId, ProducerId};
 
-use super::node::Name;
+use super::lookups::keeps_view;
 use super::queue::Task;
-use super::{Action, Cause, End, World, kind, nanos, producer};
+use super::{Action, Cause, End, World, kind, nanos};
 use crate::disk::{self, Write};
 use crate::outcome::Violation;
 use crate::plan::{DiskFate, Knobs, Plan};
@@ -86,6 +87,13 @@ impl World<'_> {
         let time = node.clock.read(now);
         let epoch = node.epoch;
         let mut cluster = Cluster::new(boot, time);
+        node.rows = keeps_view(&self.plan).then(Rows::default);
+        if node.rows.is_some() {
+            cluster.keep_view();
+        }
+        if let Some(broker) = self.plan.broker.as_ref().filter(|it| it.forget_after.is_some()) {
+            cluster.set_forget_after(broker.forget_after_at(index));
+        }
         cluster.restore(node.disk.files().cluster, !node.inventory.items.is_empty());
         node.cluster = Some(cluster);
         self.read_keys(index);
@@ -128,10 +136,10 @@ impl World<'_> {
     /// Writes the topics of the node's nsqd and of its foreign producers into its node state.
     fn describe_node(&mut self, index: usize) {
         let node = &mut self.nodes[index];
-        let mut own = producer(index, 0);
+        let mut own = node.nsqd();
         own.remote_address = node.addr().to_string();
         // Ephemeral channels ended with the process that had them.
-        node.inventory.items.retain(|name| name.topic < Name::BURST || name.channel.is_none());
+        node.inventory.items.retain(|name| !name.is_ephemeral());
         for foreign in node.foreign.iter_mut() {
             foreign.producer = None;
         }

@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::rc::Rc;
 
 use grapevine_gossip::cluster::{Cluster, ConnId};
-use grapevine_gossip::{NodeId, ProducerId};
+use grapevine_gossip::view::Rows;
+use grapevine_gossip::{NodeId, Producer, ProducerId};
 
 use super::NodeView;
 use super::clock::{
@@ -67,13 +68,16 @@ impl Inbox {
 pub(super) struct Name {
     /// Number of the topic; those of a burst of topics begin at [`Name::BURST`].
     pub(super) topic: u32,
-    /// Number of the channel.
+    /// Number of the channel; the ephemeral ones of churn begin at [`Name::EPHEMERAL`].
     pub(super) channel: Option<u32>,
 }
 
 impl Name {
     /// First number of the topics of a burst.
     pub(super) const BURST: u32 = 1 << 24;
+
+    /// First number of the ephemeral channels of churn.
+    pub(super) const EPHEMERAL: u32 = 1 << 24;
 
     pub(super) fn topic_name(self) -> String {
         match self.topic.checked_sub(Self::BURST) {
@@ -82,10 +86,14 @@ impl Name {
         }
     }
 
-    /// Channels of a burst are ephemeral.
+    /// Whether it is an ephemeral channel. All channels of a burst are.
+    pub(super) fn is_ephemeral(self) -> bool {
+        self.channel.is_some_and(|it| self.topic >= Self::BURST || it >= Self::EPHEMERAL)
+    }
+
     pub(super) fn channel_name(self) -> Option<String> {
-        let suffix = if self.topic >= Self::BURST { "#ephemeral" } else { "" };
-        self.channel.map(|channel| format!("c{channel}{suffix}"))
+        let suffix = if self.is_ephemeral() { "#ephemeral" } else { "" };
+        self.channel.map(|channel| format!("c{}{suffix}", channel % Self::EPHEMERAL))
     }
 }
 
@@ -144,6 +152,8 @@ pub(super) struct Node {
     index: usize,
     pub(super) id: NodeId,
     pub(super) cluster: Option<Cluster>,
+    /// What its process answers lookups from. `None`: it rebuilds each answer.
+    pub(super) rows: Option<Rows>,
     /// Grows with each start and each end, so that a later process ignores events of an earlier
     /// one.
     pub(super) incarnation: u32,
@@ -157,6 +167,10 @@ pub(super) struct Node {
     pub(super) is_leaving: bool,
     /// The node has left and is not started again.
     pub(super) has_left: bool,
+    /// The machine is being removed, or the one that replaces it has not started yet.
+    pub(super) is_being_replaced: bool,
+    /// Number of the machines that this place has had under other names.
+    pub(super) machine: u32,
     /// The node lost power, so its kernel does not answer either.
     pub(super) is_powered_off: bool,
     pub(super) is_stranger: bool,
@@ -211,6 +225,16 @@ impl Node {
     pub(super) fn addr(&self) -> SocketAddr {
         let [high, low] = u16::try_from(self.index).unwrap_or(u16::MAX).to_be_bytes();
         SocketAddr::from(([10, self.moves, high, low], 4162))
+    }
+
+    /// The record of its own nsqd.
+    pub(super) fn nsqd(&self) -> Producer {
+        let first = super::producer(self.index, 0);
+        if self.machine == 0 {
+            return first;
+        }
+        let hostname = format!("{}-{}", first.hostname, self.machine);
+        Producer { broadcast_address: format!("{hostname}.example"), hostname, ..first }
     }
 
     pub(super) fn is_paused(&self) -> bool {

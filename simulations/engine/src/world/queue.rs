@@ -26,6 +26,10 @@ pub(super) enum Event {
     Begin { fault: u32 },
     /// A fault ends.
     End { fault: u32 },
+    /// A machine is removed, if the node that was stopped for its replacement has ended.
+    Remove { fault: u32 },
+    /// The machine that replaces it starts.
+    Add { fault: u32 },
     /// A node receives junk from outside the cluster.
     Junk { fault: u32, number: u32 },
     /// Clients change something.

@@ -35,6 +35,7 @@ mod field {
     pub(super) const CHANNEL: u64 = 6;
     pub(super) const ACTOR: u64 = 7;
     pub(super) const HANGUP: u64 = 8;
+    pub(super) const IS_EPHEMERAL: u64 = 9;
 }
 
 /// A kind of work. Its number is the first id in the key of its random choices.
@@ -127,6 +128,8 @@ impl World<'_> {
         let topic = draw.pick(field::TOPIC, self.plan.topics) as u32;
         let is_channel = workload.channels > 0 && draw.chance(field::IS_CHANNEL, CHANNEL_SHARE);
         let channel = is_channel.then(|| draw.pick(field::CHANNEL, workload.channels) as u32);
+        let is_ephemeral = draw.chance(field::IS_EPHEMERAL, workload.ephemeral);
+        let channel = channel.map(|it| if is_ephemeral { Name::EPHEMERAL + it } else { it });
         let name = Name { topic, channel };
         let is_burst = draw.chance(field::BURST, workload.bursts);
         let registers = draw.chance(field::REGISTER, workload.register);
@@ -265,7 +268,7 @@ impl World<'_> {
         topic: usize,
     ) -> Result<(), Violation> {
         let topic = topic_name(topic);
-        let node = producer(of, 0).node();
+        let node = self.nodes[of].nsqd().node();
         self.oracle.node_states.did(of, &Action::Hides { topic: &topic }, Moment(self.now));
         self.local(at, |registrar| registrar.own.tombstone(&topic, &node))
     }
@@ -327,6 +330,7 @@ impl World<'_> {
         let node = &self.nodes[index];
         let Some(cluster) = node.cluster.as_ref().filter(|_| node.is_up()) else { return Ok(()) };
         let topic = topic_name(draw.pick(field::TOPIC, self.plan.topics));
+        self.check_answer(index, &topic)?;
         self.oracle.views.lookup(index, &topic, cluster)
     }
 

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use grapevine_gossip::cluster::Cluster;
-
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Consumer, Link, Reply};
 use crate::broker::ledger::Answered;
@@ -68,16 +66,27 @@ impl World<'_> {
             // A stock consumer has several lookup addresses.
             asked = self.nodes.iter().position(|node| node.is_up()).unwrap_or(asked);
         }
-        let node = &self.nodes[asked];
-        let Some(cluster) = node.cluster.as_ref().filter(|_| node.is_up()) else { return };
+        if !self.nodes[asked].is_up() {
+            return;
+        }
+        if let Err(violation) = self.check_answer(asked, &names::topic(topic)) {
+            b.broken_rule.get_or_insert(violation);
+        }
         let consumer = &mut b.clients.consumers[number as usize];
-        for named in producers_in(cluster, topic, self.nodes.len()) {
+        for named in self.producers_at(asked, topic) {
             if consumer.links.contains_key(&named) {
                 continue;
             }
             consumer.links.insert(named, Link::Trying(0));
             self.connect_after(Duration::from_millis(1), number, named);
         }
+    }
+
+    /// The nodes that the lookup of node `index` lists for a topic.
+    pub(super) fn producers_at(&self, index: usize, topic: u32) -> Vec<usize> {
+        let producers = self.answer_of(index, &names::topic(topic)).unwrap_or_default().producers;
+        let nodes = producers.iter().filter_map(|it| it.broadcast_address.get(5..9)?.parse().ok());
+        nodes.filter(|node| *node < self.nodes.len()).collect()
     }
 
     pub(super) fn connect_after(&mut self, pause: Duration, consumer: u32, index: usize) {
@@ -397,12 +406,4 @@ impl World<'_> {
             self.note_answer(b, subscription, number, answer);
         }
     }
-}
-
-/// The nodes that the lookup of `cluster` lists for a topic. `count`: the number of all nodes.
-pub(super) fn producers_in(cluster: &Cluster, topic: u32, count: usize) -> Vec<usize> {
-    let Some(row) = cluster.catalogue().row(&names::topic(topic)) else { return Vec::new() };
-    let producers = row.lookup().producers.into_iter();
-    let nodes = producers.filter_map(|it| it.broadcast_address.get(5..9)?.parse().ok());
-    nodes.filter(|node| *node < count).collect()
 }

@@ -1,5 +1,7 @@
 //! The events of brokers and their clients.
 
+use grapevine_gossip::NodeId;
+
 use crate::broker::clients::Reply;
 use crate::broker::process::Answer;
 
@@ -56,6 +58,10 @@ pub(in crate::world) enum BrokerEvent {
     Frame { from: u32, number: u32 },
     /// The stream to another node has ended.
     Lost { of: u32 },
+    /// TCP keepalive finds that the machine of this node is gone.
+    Vanished { node: NodeId },
+    /// TCP keepalive ends the streams across this partition, if it still lasts.
+    Partitioned { fault: u32 },
     /// A node that stops takes its next step.
     StopStep,
     /// The operator goes on with a procedure.
@@ -116,6 +122,8 @@ impl BrokerEvent {
             Self::ReplicationTick { number } => (75, number),
             Self::Frame { from, .. } => (76, from),
             Self::Lost { of } => (77, of),
+            Self::Vanished { .. } => (109, 0),
+            Self::Partitioned { fault } => (110, fault),
             Self::StopStep => (78, 0),
             Self::IoBatchEnded => (79, 0),
             Self::Procedure => (80, 0),

@@ -9,7 +9,7 @@ use grapevine_gateway::Step;
 use grapevine_protocol::MessageId;
 use grapevine_replication::HomeRole;
 
-use super::delivery::{CRASH_AFTER, producers_in};
+use super::delivery::CRASH_AFTER;
 use super::{BrokerEvent, Result};
 use crate::broker::clients::Consumer;
 use crate::broker::gateways::{Command, Session};
@@ -108,10 +108,7 @@ impl World<'_> {
         // A node that has stepped down hears of no new home.
         let has_stepped_down = replicator.is_some_and(|it| it.has_stepped_down());
         match role.filter(|_| !has_stepped_down).unwrap_or_default() {
-            HomeRole::NoHome => {
-                let cluster = self.nodes[gateway].cluster.iter();
-                cluster.flat_map(|it| producers_in(it, topic, self.nodes.len())).collect()
-            }
+            HomeRole::NoHome => self.producers_at(gateway, topic).into_iter().collect(),
             HomeRole::Follows(home) => Vec::from_iter(self.index_of_id(home)),
             role => Vec::from_iter(role.is_home().then_some(gateway)),
         }

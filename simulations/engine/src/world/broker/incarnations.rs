@@ -42,6 +42,7 @@ impl World<'_> {
         let host = &mut b.hosts[index];
         host.up_since = self.now;
         host.known.clear();
+        host.has_left_nothing = false;
         let process = Process::start(&host.store, options, now).map_err(|error| {
             violation("M1", "nothing-lost", index, format!("cannot-load={:?}", error.kind()))
         })?;
@@ -54,7 +55,10 @@ impl World<'_> {
             found.push((topic, channels));
         }
         host.process = Some(process);
-        self.with_brokers(|world, b| world.start_replication(b, index))?;
+        self.with_brokers(|world, b| {
+            world.start_replication(b, index)?;
+            world.check_return(b, index)
+        })?;
         self.register(index, |registrar| {
             for (topic, channels) in found {
                 let topic = names::topic(topic);
@@ -264,6 +268,8 @@ impl World<'_> {
         let Some(mut brokers) = self.brokers.take() else { return };
         let b = &mut *brokers;
         if let Some(mut process) = b.hosts[index].process.take() {
+            b.hosts[index].down_since = self.now;
+            b.absences.process_ended(index);
             self.observe_end(b, index, &mut process);
             self.forget_leftovers(b, index, &process);
             for consumer in process.waiting_consumers() {

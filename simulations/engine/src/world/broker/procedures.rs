@@ -26,6 +26,12 @@ const CLEAN_POLLS: u32 = 3;
 /// R13: the longest time that a step takes while no fault is active.
 const STEP_MAX: Duration = Duration::from_secs(45);
 
+/// Time in which the nodes notice that a machine is gone.
+const NOTICED_WITHIN: Duration = Duration::from_secs(15);
+
+/// With `everything` and a short `forget_after`: the share of the procedures that kill a machine.
+const KILL_SHARE: f64 = 0.5;
+
 impl World<'_> {
     /// Takes the steps that are due. They start and end processes, so the brokers are not borrowed
     /// in between.
@@ -72,6 +78,13 @@ impl World<'_> {
         }
         let node = members[draw.pick(0, members.len())];
         if b.workers.is_some() {
+            // Each acknowledged job has a second replica, and the wait for the machine ends soon.
+            let may_lose_machine = b.plan.min_replicas > 1
+                && members.len() > 2
+                && b.plan.forget_after_at(node) + NOTICED_WITHIN <= STEP_MAX;
+            if may_lose_machine && draw.chance(2, KILL_SHARE) {
+                return Some(Procedure::ReplaceByKill(node));
+            }
             return Some(Procedure::without_loss(draw, &members, spare, factor));
         }
         let mut possible = Vec::new();
@@ -105,6 +118,7 @@ impl World<'_> {
             Step::Kill(_) => self.crash(index, DiskFate::Keep, false),
             Step::Start(_) => self.start(index, u32::MAX)?,
             Step::Wipe { keeps_address, .. } => self.wipe(index, keeps_address)?,
+            Step::Vanish(_) => self.vanish(index),
             Step::RaiseFactor => return self.raise_factor(),
         }
         // The rules that need a quiet cluster count from here.
@@ -152,6 +166,14 @@ impl World<'_> {
         b.operator.note_lost(id);
         b.hosts[index].machine += u32::from(!keeps_address);
         Ok(())
+    }
+
+    /// The machine is lost with its disk, its name and its address.
+    fn vanish(&mut self, index: usize) {
+        if let Some(workers) = &mut self.operated().workers {
+            workers.note_fault();
+        }
+        self.destroy_machine(index);
     }
 
     /// Whether a member does not run, or misses a node that it expects.
@@ -205,11 +227,8 @@ impl World<'_> {
             if host.leaving == Leaving::No {
                 return world.set_draining(b, index, true);
             }
-            let is_empty = world.on_machine(b, index, |machine| {
-                let executor = Executor::new(machine);
-                executor.needs().is_empty() && executor.unfinished().is_empty()
-            });
-            is_drained = b.hosts[index].is_drained && is_empty == Some(true);
+            let is_empty = world.has_nothing_left(b, index);
+            is_drained = b.hosts[index].is_drained && is_empty;
             if is_drained { world.check_replicas(b, Some(index)) } else { Ok(()) }
         })?;
         Ok(is_drained)

@@ -259,6 +259,7 @@ impl World<'_> {
         if replicated.is_some_and(|it| it.outcome != PublishOutcome::Replicated) {
             b.observer.under_replicated(&publish.stored);
         }
+        self.is_not_alone(b, index, &publish.stored)?;
         let replicas = match b.named {
             Some(_) => usize::from(wanted.factor),
             // An operator may lower the replication factor to 2 later.

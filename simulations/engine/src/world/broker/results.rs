@@ -18,7 +18,7 @@ use crate::results::{Results, Takeover};
 use crate::world::{CHECK_PERIOD, World, nanos};
 
 /// The numbers of the messages in a node's own logs and chapters, finished ones too.
-fn stored(store: &Store) -> impl Iterator<Item = u64> {
+pub(super) fn stored(store: &Store) -> impl Iterator<Item = u64> {
     let own =
         store.topics().into_iter().flat_map(|topic| on_disk(store, topic).unwrap_or_default());
     own.chain(readable(store).into_iter().map(|(_, number)| number))
@@ -159,7 +159,10 @@ impl World<'_> {
             Fault::Crash { node, disk: DiskFate::PowerLoss, .. } => {
                 b.durability_at(node) != Durability::Fsync
             }
-            Fault::Crash { .. } | Fault::Disk { .. } | Fault::Snapshot { .. } => true,
+            Fault::Crash { .. }
+            | Fault::Replace { .. }
+            | Fault::Disk { .. }
+            | Fault::Snapshot { .. } => true,
             _ => false,
         })
     }

@@ -79,7 +79,8 @@ impl World<'_> {
         self.broker_after(wait + Duration::from_nanos(SKEW_NS_MAX), next);
         let index = draw.pick(1, self.nodes.len());
         let topic = draw.pick(2, b.topics as usize) as u32;
-        if !self.takes_requests(b, index) {
+        // A request would be lost with the only disk that has it.
+        if !self.takes_requests(b, index) || self.will_be_replaced(index) {
             return Ok(());
         }
         if draw.chance(5, OTHER_SHARE) {

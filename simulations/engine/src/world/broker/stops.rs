@@ -42,6 +42,9 @@ impl World<'_> {
         let host = &mut b.hosts[index];
         host.leaving = if is_on { Leaving::Drains } else { Leaving::No };
         host.is_draining = is_on;
+        if is_on {
+            b.absences.note_drain(self.nodes[index].id);
+        }
         (host.drain, host.is_drained) = (Drain::default(), false);
         self.on_machine(b, index, |machine| Executor::new(machine).set_draining(is_on));
         self.run_replicator(b, index)
@@ -140,9 +143,19 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Whether a node says that no message depends on its disk.
+    pub(super) fn has_nothing_left(&self, b: &mut Brokers, index: usize) -> bool {
+        let is_empty = self.on_machine(b, index, |machine| {
+            let executor = Executor::new(machine);
+            executor.needs().is_empty() && executor.unfinished().is_empty()
+        });
+        is_empty == Some(true)
+    }
+
     /// Tells the ledger what a node leaves behind.
     fn note_exit(&self, b: &mut Brokers, index: usize) {
         self.sync_replicas(b, index);
+        b.hosts[index].has_left_nothing = self.has_nothing_left(b, index);
         // What the node could not hand over fails over, as after a crash.
         let reports = self.on_machine(b, index, |it| it.replicator().report()).unwrap_or_default();
         let is_left = |it: &Report| it.role == Role::Primary && it.finished < it.records;

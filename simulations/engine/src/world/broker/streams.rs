@@ -43,7 +43,8 @@ impl World<'_> {
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(()) };
         let mut members = Vec::new();
         let mut reached = Vec::new();
-        let states = cluster.membership().states();
+        let mut suspects = cluster.membership().states();
+        suspects.retain(|it| it.liveness == Liveness::Suspect);
 
         for (&node, identity) in cluster.membership().active() {
             let Some(other) = self.index_of_id(node) else { continue };
@@ -52,9 +53,7 @@ impl World<'_> {
                 node,
                 epoch: identity.epoch,
                 accepts_replicas,
-                is_suspect: states
-                    .iter()
-                    .any(|it| it.identity == *identity && it.liveness == Liveness::Suspect),
+                is_suspect: suspects.iter().any(|it| it.identity == *identity),
                 is_same_zone: self.plan.is_same_zone(index, other),
             });
             let is_up = self.nodes[other].is_up() && b.hosts[other].process.is_some();
@@ -64,7 +63,13 @@ impl World<'_> {
             }
         }
         let crashed = cluster.crashed_members();
+        let has_found_cluster = cluster.has_found_cluster();
         self.tell_replicator(b, index, Input::Members(members));
+        let announced = cluster.membership().absences().announced();
+        self.on_machine(b, index, |it| it.replicator().note_forget_after(announced));
+        if has_found_cluster && b.plan.has_safety {
+            self.on_machine(b, index, |it| it.replicator().note_cluster_found());
+        }
         for node in crashed {
             self.tell_replicator(b, index, Input::Crashed(node));
         }
@@ -153,6 +158,46 @@ impl World<'_> {
             let delay = Duration::from_nanos(self.network.stream_delay(from, to));
             self.broker_later(delay, to, BrokerEvent::Lost { of: from as u32 });
         }
+    }
+
+    /// Lets TCP keepalive end the idle streams to a machine that is destroyed.
+    pub(in crate::world) fn probe_destroyed_machine(&mut self, index: usize) {
+        let vanished = BrokerEvent::Vanished { node: self.nodes[index].id };
+        for other in (0..self.nodes.len()).filter(|other| *other != index) {
+            self.broker_later(Duration::from_nanos(STALL_NS_MAX), other, vanished);
+        }
+    }
+
+    pub(super) fn end_stream_to(&mut self, b: &mut Brokers, index: usize, node: NodeId) -> Result {
+        if !b.is_replicated() {
+            return Ok(());
+        }
+        self.tell_replicator(b, index, Input::StreamLost(node));
+        self.run_replicator(b, index)
+    }
+
+    /// The same for a partition that begins. An idle stream matters only to the count of absences,
+    /// so other runs leave it open.
+    pub(in crate::world) fn probe_partition(&mut self, fault: usize) {
+        if self.plan.broker.as_ref().is_some_and(|it| it.forget_after.is_some()) {
+            let partitioned = BrokerEvent::Partitioned { fault: fault as u32 };
+            self.broker_after(Duration::from_nanos(STALL_NS_MAX), partitioned);
+        }
+    }
+
+    pub(super) fn end_cut_streams(&mut self, b: &mut Brokers, fault: usize) -> Result {
+        if !self.active[fault] || !b.is_replicated() {
+            return Ok(());
+        }
+        for index in 0..self.nodes.len() {
+            for other in b.streams.of(index) {
+                if !self.network.connects(index, other) && b.streams.close(index, other) {
+                    self.stream_lost(b, index, other)?;
+                    self.stream_lost(b, other, index)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Reports the end of the stream to `other`, unless a new one is open.
