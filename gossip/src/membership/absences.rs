@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 
 use super::MEMBERS_MAX;
@@ -203,6 +204,7 @@ impl Absences {
 
     /// Forgets the members whose time is over, and keeps the tables within their limits.
     pub(super) fn expire(&mut self, now: Moment, active: &BTreeMap<NodeId, Identity>) {
+        mutant!(NeverForgetsDeadMembers, return);
         for member in Vec::from_iter(self.awaited()) {
             let forget_after = self.forget_after(member.node);
             let Some(absence) = self.absent.get_mut(&member.node) else { continue };

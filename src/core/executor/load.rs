@@ -127,7 +127,7 @@ impl<H: Host> Executor<'_, H> {
         // behind at another node is no replica.
         let is_only_here = state.replica_nodes.iter().all(|&node| node == me)
             || state.factor == 1 && state.term.primary == me;
-        let is_stale = is_stale && !is_only_here;
+        let is_stale = is_stale && !is_only_here && !mutant!(DeliversOldReplicas);
         let must_assume = state.lacks_channels() && chapter.writer == me;
         self.submit(Input::Found { chapter: chapter.clone(), state, end, is_stale });
         if let Some(fingerprint) = last {

@@ -389,6 +389,14 @@ mutants! {
         "a channel leaves /lookup when one of its nodes deletes it, although others have it",
     F02 AcknowledgesAloneAfterForgetting Fleet
         "a node with safety acknowledges alone once it has stopped waiting for the others",
+    F03 NeverForgetsDeadMembers Fleet
+        "a dead member counts as unreachable beyond its forget_after",
+    F04 IgnoresAnnouncedForgetAfter Fleet
+        "a node waits for the others as long as its own forget_after says",
+    F05 DeliversOldReplicas Fleet
+        "a node that returns after its forget_after does not hold its replicas back",
+    F06 ForgetsDeletionsWithNodes Fleet
+        "deletions are remembered only for forget_after",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

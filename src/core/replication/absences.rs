@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::{Decode, Encode};
+use grapevine_hooks::mutant;
 use grapevine_protocol::Moment;
 
 use crate::known_nodes::{KNOWN_NODES_MAX, KnownNode};
@@ -110,6 +111,7 @@ impl Absences {
 
     /// The `forget_after` of a node. For one that has announced none, it is this node's `own`.
     pub(crate) fn limit_of(&self, node: NodeId, own: Duration) -> Duration {
+        mutant!(IgnoresAnnouncedForgetAfter, return own);
         self.announced.get(&node).map_or(own, |(_, limit)| *limit)
     }
 

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
     DamagedSpan, Fingerprint, Finished, Position, PriorAttempts, Ranges, Reader, Retries, Span,
@@ -58,6 +59,7 @@ impl Config {
     /// For how long deletions are remembered. A node that was forgotten after minutes may return
     /// days later, and must not bring deleted queues back.
     pub fn deletions_kept_for(&self) -> Duration {
+        mutant!(ForgetsDeletionsWithNodes, return self.forget_after);
         self.forget_after.max(DELETIONS_KEPT_MIN)
     }
 }
