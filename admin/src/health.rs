@@ -90,7 +90,7 @@ pub struct Trouble {
     /// The kind of the trouble that it probably follows from.
     pub caused_by: Option<Kind>,
     /// The trouble of each node, if this one sums up several.
-    pub details: Vec<Trouble>,
+    pub details: Vec<Self>,
     /// Whether its nodes have vanished together, and may be running beyond a network partition.
     #[serde(skip)]
     pub may_be_partition: bool,
