@@ -95,11 +95,7 @@ impl World<'_> {
                 return self.update_nodes();
             }
             Fault::Clock { node, wall_jump_ms, rate } => {
-                self.nodes[node].clock.jump(wall_jump_ms);
-                if (rate - 1.0).abs() < f64::EPSILON {
-                    self.end_now(index);
-                }
-                return self.update_clock(node);
+                return self.begin_clock_fault(index, node, wall_jump_ms, rate);
             }
             Fault::Junk { .. } => {
                 self.queue.add(self.now, Event::Junk { fault: fault_number, number: 0 });
@@ -117,6 +113,20 @@ impl World<'_> {
             }
         }
         Ok(())
+    }
+
+    fn begin_clock_fault(
+        &mut self,
+        index: usize,
+        node: usize,
+        wall_jump_ms: i64,
+        rate: f64,
+    ) -> Result<(), Violation> {
+        self.nodes[node].clock.jump(wall_jump_ms);
+        if (rate - 1.0).abs() < f64::EPSILON {
+            self.end_now(index);
+        }
+        self.update_clock(node)
     }
 
     pub(super) fn end_fault(&mut self, index: usize) -> Result<(), Violation> {
