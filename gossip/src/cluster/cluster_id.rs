@@ -71,7 +71,8 @@ impl Cluster {
             self.id_state.set_lacks_seed(!self.has_all_seeds());
         }
         let members = self.membership.active().values().copied().chain(self.membership.down());
-        self.id_state.adopt(id, members);
+        // A forgotten member may only be cut off, and draws an id of its own then.
+        self.id_state.adopt(id, members.chain(self.membership.absences().forgotten()));
         self.outputs.push_back(Output::PersistCluster(id));
     }
 

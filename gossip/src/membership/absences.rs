@@ -100,6 +100,11 @@ impl Absences {
         self.absent.values().filter(|it| it.forgotten_at.is_none()).map(|it| it.identity)
     }
 
+    /// The members that have been down for their `forget_after`, and may be beyond a partition.
+    pub(crate) fn forgotten(&self) -> impl Iterator<Item = Identity> {
+        self.absent.values().filter(|it| it.forgotten_at.is_some()).map(|it| it.identity)
+    }
+
     /// Whether this process of a member has been down for its `forget_after`.
     pub fn is_forgotten(&self, member: &Identity) -> bool {
         let absence = self.absent.get(&member.node);

@@ -77,6 +77,27 @@ fn a_partition_while_the_id_is_drawn_does_not_split_a_cluster_for_good() {
 }
 
 #[test]
+fn a_young_cluster_heals_although_each_side_has_forgotten_the_other_before_its_draw() {
+    let mut net = Net::default();
+    for number in 1..=4 {
+        let node = start(&mut net, number, &[1], ClusterId::NONE, true);
+        net.nodes[node].cluster.set_forget_after(Duration::from_secs(20));
+        make_topic(&mut net, node);
+    }
+    net.run(Duration::from_secs(10));
+    for (one, other) in [(1, 3), (1, 4), (2, 3), (2, 4)] {
+        net.rejected.extend([(addr(one), addr(other)), (addr(other), addr(one))]);
+    }
+    net.run(DRAWN);
+    assert!(id(&net, 0).is_drawn() && id(&net, 2).is_drawn() && id(&net, 0) != id(&net, 2));
+    net.rejected.clear();
+    net.run(DRAWN);
+    for node in 0..4 {
+        assert_eq!((net.members(node).len(), id(&net, node)), (4, id(&net, 0)));
+    }
+}
+
+#[test]
 fn a_member_that_has_drawn_an_id_and_crashed_at_once_comes_back() {
     let mut net = Net::default();
     for number in 1..=3 {
