@@ -27,7 +27,7 @@ impl CatchUp {
         Self { started, wanted: Vec::new(), is_over: false }
     }
 
-    fn end(&mut self) {
+    pub(super) fn end(&mut self) {
         self.wanted = Vec::new();
         self.is_over = true;
     }

@@ -110,6 +110,8 @@ impl Cluster {
             self.views_differ(now, peer);
         }
         self.exchanged_at = Some(now);
+        // On a slow link the first exchange may never finish, and pulls bring the rest.
+        self.catch_up.end();
     }
 
     /// Returns the heads in each of `buckets`, starting at a random bucket. So successive

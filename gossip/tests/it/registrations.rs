@@ -137,6 +137,21 @@ fn what_a_lookup_port_has_deleted_is_announced_again_unless_the_nsqd_has_deleted
 }
 
 #[test]
+fn a_deleted_name_is_hidden_in_the_state_of_a_dead_node() {
+    let mut net = Net::default();
+    start(&mut net, VERSION);
+    let dead = start(&mut net, VERSION);
+    write(&mut net, dead, |own| own.register(ProducerId::NSQD, "orders", Some("audit")));
+    net.run(2 * SECOND);
+    net.kill(dead);
+    net.run(10 * SECOND);
+    assert_eq!(lookup(&net, 0, "orders"), Some((0, vec!["audit".to_owned()])));
+    // The deletion comes with the cluster's settings, from a node that has never met the dead one.
+    write(&mut net, 0, |own| own.forget_name("orders", None));
+    assert_eq!(lookup(&net, 0, "orders"), None);
+}
+
+#[test]
 fn a_node_catches_up_until_it_has_the_topics_or_finds_no_other_node() {
     const GRACE: Duration = Duration::from_secs(5);
     let is_catching_up = |net: &mut Net, node: usize| {

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
+use crate::replication::replicas::wait_for_replicas;
 use crate::support::{Cluster, FixedPorts, Nsqd, eventually, for_a_while, get, post, put_pipe};
 
 #[test]
@@ -47,6 +48,7 @@ fn a_topic_that_a_lookup_port_has_deleted_comes_back_with_a_publish_or_a_failove
     for node in &cluster.nodes {
         node.create_channel("t", "c");
     }
+    wait_for_replicas(&cluster.nodes[0], "t");
     cluster.wait_for_lookup("t", &[0, 1], &[0, 1]);
     let deletion = post(&cluster.nodes[1].lookup_http(), "/topic/delete?topic=t", b"");
     assert_eq!(deletion.unwrap().status, 200);
