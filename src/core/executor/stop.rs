@@ -302,10 +302,13 @@ impl Stop {
             return;
         }
         self.drain = None;
-        if let Some(need @ Need::Export(messages)) = executor.needs().first()
-            && executor.can_meet(need)
-        {
-            warn_of_messages_left(*messages);
+        if let Some(need @ Need::Export(messages)) = executor.needs().first() {
+            if executor.can_meet(need) {
+                warn_of_messages_left(*messages);
+            } else {
+                // The node may be cut off from a fleet whose autoscaler deletes its disk next.
+                warn!(messages, "no reachable node can take the messages; keep this disk");
+            }
         }
         let left: u64 = executor.unfinished().iter().map(|left| left.messages).sum();
         info!(left, "drained before shutdown");
