@@ -16,6 +16,10 @@ use tokio::sync::mpsc;
 /// Longest time for connecting and greeting.
 pub(crate) const GREET_MAX: Duration = Duration::from_secs(3);
 
+/// Most streams that this node opens at once. The first drain in a fleet makes every node open one
+/// to each other. All together they would take longer than [`GREET_MAX`], again and again.
+const OPENINGS_MAX: usize = 4;
+
 /// How long a member may be without a stream before that is a trouble. Gossip usually finds a dead
 /// one sooner.
 const MISSING_MAX: Duration = Duration::from_secs(10);
@@ -29,6 +33,8 @@ const ROUTINE_CHECK_PERIOD: Duration = Duration::from_secs(4);
 pub(crate) struct Streams {
     open: BTreeMap<NodeId, Open>,
     opening: BTreeMap<NodeId, tokio::time::Instant>,
+    /// The node to which the last opening has begun.
+    last_opened: Option<NodeId>,
     /// The addresses of the members that are alive and have no stream, and since when.
     missing: BTreeMap<SocketAddr, tokio::time::Instant>,
     count: u64,
@@ -204,14 +210,33 @@ impl Streams {
         }
     }
 
-    /// Returns whether to open a stream to `node` now, and notes the attempt.
-    pub(crate) fn begin_opening(&mut self, node: NodeId) -> bool {
-        let now = tokio::time::Instant::now();
-        let is_recent = |at: &tokio::time::Instant| now.duration_since(*at) < GREET_MAX;
-        if self.open.contains_key(&node) || self.opening.get(&node).is_some_and(is_recent) {
+    /// Chooses the members to which node `me` opens a stream now, and notes the attempts. They take
+    /// turns, so that members that do not answer cannot keep the others waiting.
+    pub(crate) fn begin_openings<'a>(
+        &mut self,
+        me: NodeId,
+        members: &[&'a agent::Member],
+    ) -> Vec<&'a agent::Member> {
+        let last = self.last_opened.unwrap_or(me);
+        let mut in_turn = members.to_vec();
+        in_turn.sort_by_key(|member| (member.node <= last, member.node));
+        self.opening.retain(|_, began| began.elapsed() < GREET_MAX);
+        let mut chosen = Vec::new();
+        for member in in_turn {
+            if self.opening.len() < OPENINGS_MAX && self.begin_opening(member.node) {
+                self.last_opened = Some(member.node);
+                chosen.push(member);
+            }
+        }
+        chosen
+    }
+
+    /// Returns whether a stream to `node` is missing and not being opened, and notes the attempt.
+    fn begin_opening(&mut self, node: NodeId) -> bool {
+        if self.open.contains_key(&node) || self.opening.contains_key(&node) {
             return false;
         }
-        self.opening.insert(node, now);
+        self.opening.insert(node, tokio::time::Instant::now());
         true
     }
 
@@ -258,6 +283,23 @@ mod tests {
         let address = address(host);
         let state = MemberState::Alive;
         agent::Member { node: NODE, address, state, epoch, version: 1, record: None }
+    }
+
+    #[test]
+    fn a_node_opens_a_few_streams_at_a_time_and_the_members_take_turns() {
+        let members =
+            [1, 2, 3, 4, 6, 7].map(|id| agent::Member { node: NodeId(id), ..member(2, 5) });
+        let mut streams = Streams::default();
+        let begin = |streams: &mut Streams| {
+            let chosen = streams.begin_openings(NodeId(5), &members.each_ref());
+            Vec::from_iter(chosen.iter().map(|member| member.node.0))
+        };
+        assert_eq!(begin(&mut streams), [6, 7, 1, 2]);
+        assert!(begin(&mut streams).is_empty());
+        for failed in [6, 7, 1] {
+            streams.end_opening(NodeId(failed));
+        }
+        assert_eq!(begin(&mut streams), [3, 4, 6]);
     }
 
     #[test]

@@ -68,11 +68,13 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     }
     replication.lock().streams.note_missing(&others);
     replication.lock().streams.plan_routine_check(me);
+    let to_open = replication.lock().streams.begin_openings(me, &others);
+    for member in to_open {
+        task::spawn(streams::open(Arc::clone(registry), member.node, member.address));
+    }
     for member in others {
         let mut state = replication.lock();
-        if state.streams.begin_opening(member.node) {
-            task::spawn(streams::open(Arc::clone(registry), member.node, member.address));
-        } else if state.core.homes().has_policy() && state.streams.begin_check(member.node) {
+        if state.core.homes().has_policy() && state.streams.begin_check(member.node) {
             task::spawn(streams::check_connection(
                 Arc::clone(registry),
                 member.node,
