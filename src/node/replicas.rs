@@ -280,8 +280,8 @@ impl Replication {
     }
 
     /// See [`Replicator::forgotten_nodes`].
-    pub(crate) fn forgotten_nodes(&self) -> Vec<AbsentNode> {
-        self.state.lock().core.forgotten_nodes()
+    pub(crate) fn forgotten_nodes(&self, now: Moment) -> Vec<AbsentNode> {
+        self.state.lock().core.forgotten_nodes(now)
     }
 
     /// See [`Replicator::is_rebuilt`].

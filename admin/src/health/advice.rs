@@ -84,7 +84,10 @@ impl Kind {
             Self::DiskBound | Self::DiskLow => {
                 "Consume messages, or give the node more disk space."
             }
-            Self::TooFewNodes => "Start the nodes that are down or stopped, or add a node.",
+            Self::TooFewNodes => {
+                "Start the nodes that are down or stopped, or add a node. If the others are gone \
+                 for good, run `grapevine members forget -down`."
+            }
             Self::Alone => "Start more nodes, or lower the replication factor.",
             Self::AllDraining => "Add a node, or end a drain with `grapevine drain -undo NODE`.",
             Self::HomeWaits => {

@@ -110,7 +110,8 @@ pub(super) fn judge(heard: &[SurveyedNode]) -> Vec<Trouble> {
     for one in heard {
         let Some(protection) = one.report().and_then(|it| it.protection.as_ref()) else { continue };
         by_safety.entry(&protection.safety).or_default().push(one.row.address.clone());
-        if protection.cluster_size == 2 && protection.min_replicas > 1 {
+        // A forgotten node still counts for the size, but the operator sees a cluster of one.
+        if protection.cluster_size == 2 && protection.min_replicas > 1 && heard.len() > 1 {
             in_a_pair.push(one.row.address.clone());
         }
     }

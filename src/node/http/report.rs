@@ -102,7 +102,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
             == Some(Shortage::TooFewNodes),
         absent: named(registry.replication().absent_nodes(now.mono)),
         rebuilt: rebuilt(registry, now.mono),
-        forgotten: named(registry.replication().forgotten_nodes()),
+        forgotten: named(registry.replication().forgotten_nodes(now.mono)),
         has_failed_over: !down.is_empty() && registry.replication().lock().core.are_all_served(),
         down,
         members_hash: members_hash(registry),

@@ -1,13 +1,13 @@
 //! `grapevine members forget`: tells all nodes that others will not return.
 
 use grapevine_admin::health::{
-    Absent, Cause, Health, Kind, MissingNode, NodeHealth, Selection, Stop, SurveyedNode,
+    Absent, Cause, Health, Kind, MissingNode, NodeHealth, Report, Selection, Stop, SurveyedNode,
 };
 use grapevine_admin::words::{counted, counted_are, escaped};
 use grapevine_process::node_names::address_of;
 use grapevine_protocol::documents::Member;
 use grapevine_remote::down::nodes_up;
-use grapevine_remote::fan_out::Timeout;
+use grapevine_remote::fan_out::{Timeout, side_by_side};
 use grapevine_remote::servers::Servers;
 use grapevine_remote::survey;
 
@@ -134,6 +134,24 @@ fn unlisted<'a>(
     named.filter(|absent| !members.iter().any(|it| it.node == absent.node && !it.is_down()))
 }
 
+/// Adds the answers of the nodes that no member lists any more. After its `forget_after`, a node
+/// may still run beyond a network partition.
+async fn ask_unlisted(servers: &Servers, heard: &mut Vec<SurveyedNode>, all: &[Gone]) {
+    let has_address = |gone: &&Gone| gone.name != gone.id;
+    let is_unlisted = |gone: &&Gone| heard.iter().all(|it| it.id != gone.id);
+    let unlisted = Vec::from_iter(all.iter().filter(has_address).filter(is_unlisted));
+    let addresses = Vec::from_iter(unlisted.iter().map(|gone| gone.name.clone()));
+    let replies = side_by_side(&addresses, Timeout::Full, |address| {
+        let servers = servers.clone();
+        async move { servers.get::<Report>(&address, "/health/report").await }
+    });
+    for report in replies.await.into_iter().filter_map(|(_, reply)| reply.ok()) {
+        // Another node may have the address now, so only the id in the answer counts.
+        let id = report.node.clone();
+        heard.push(SurveyedNode { id, answer: Some(Ok(report)), ..SurveyedNode::default() });
+    }
+}
+
 pub(super) async fn forget(
     change_flags: &ChangeFlags,
     servers: &Servers,
@@ -150,6 +168,7 @@ pub(super) async fn forget(
         change_flags.say("No node is down.\n");
         return change_flags.end(&Vec::<&String>::new(), &[]);
     }
+    ask_unlisted(servers, &mut heard, &all).await;
     for gone in &all {
         gone.check(&heard)?;
     }
@@ -190,14 +209,14 @@ mod tests {
         let nameless =
             Member { node: "a".to_owned(), state: "down".to_owned(), ..Member::default() };
         let absent = vec![Absent { node: "a".to_owned(), name: "n1:4151".to_owned() }];
-        let report = grapevine_admin::health::Report { absent, ..Default::default() };
+        let report = Report { absent, ..Default::default() };
         let heard = SurveyedNode { answer: Some(Ok(report)), ..Default::default() };
         assert_eq!(Gone::find(&[heard], &[nameless], "n1:4151").unwrap().id, "a");
     }
 
     #[test]
     fn all_that_are_down_include_stopped_nodes_unless_they_may_be_restarting() {
-        use grapevine_admin::health::{RESTART_SECONDS_MAX, Report, StopStage};
+        use grapevine_admin::health::{RESTART_SECONDS_MAX, StopStage};
 
         let stop = |node: &str, seconds, only_here| Stop {
             node: node.to_owned(),

@@ -132,9 +132,11 @@ impl Replicator {
 
     /// The nodes that have been away for their `forget_after`, and that no operator has forgotten.
     /// Nothing waits for them, but they still keep this node from acknowledging alone.
-    pub fn forgotten_nodes(&self) -> Vec<AbsentNode> {
+    pub fn forgotten_nodes(&self, now: Moment) -> Vec<AbsentNode> {
+        // Such a node leaves `absent_nodes` a little before its saved count reaches the limit.
+        let is_given_up = |node| !self.expects(node) || self.is_forgotten(now, node);
         let all = self.nodes.iter();
-        let forgotten = all.filter(|(node, _)| self.may_return(*node) && !self.expects(*node));
+        let forgotten = all.filter(|(node, _)| self.may_return(*node) && is_given_up(*node));
         forgotten.map(|(node, entry)| AbsentNode::new(node, entry)).collect()
     }
 

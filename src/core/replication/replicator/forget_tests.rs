@@ -73,7 +73,7 @@ fn forgotten_nodes_shrink_the_cluster_but_never_to_one_node() {
         assert_eq!((absent_at(&nodes, 0), nodes.core(0).cluster_size()), (vec![], size));
     }
     assert_eq!(nodes.begin_safely(), None);
-    for forgotten in nodes.core(0).forgotten_nodes() {
+    for forgotten in nodes.core(0).forgotten_nodes(nodes.now()) {
         nodes.forget(forgotten.node);
     }
     assert!(nodes.begin_safely().is_some());

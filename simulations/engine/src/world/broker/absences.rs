@@ -88,7 +88,7 @@ impl World<'_> {
             if !is_old || machine.replicator().misses_expected_node(machine.now().mono) {
                 return;
             }
-            if !machine.replicator().forgotten_nodes().is_empty() {
+            if !machine.replicator().forgotten_nodes(machine.now().mono).is_empty() {
                 sometimes!("deletion_outlasts_forget_after");
             }
             let executor = Executor::new(machine);
