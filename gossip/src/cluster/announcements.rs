@@ -24,11 +24,25 @@ const DOWN_MEMBERS_MAX: usize = 512;
 
 /// How often this node will still ask for the members that are down.
 #[derive(Debug)]
-pub(super) struct RequestsForDown(u32);
+pub(super) struct RequestsForDown {
+    left: u32,
+    /// How many members were down without a known `forget_after` at the last check.
+    unknown: usize,
+}
 
 impl Default for RequestsForDown {
     fn default() -> Self {
-        Self(REQUESTS_FOR_DOWN)
+        Self { left: REQUESTS_FOR_DOWN, unknown: 0 }
+    }
+}
+
+impl RequestsForDown {
+    /// Asks again if another member is down without a known time. The broadcast of a death may
+    /// reach a node long after its join, although it has never had that member.
+    fn note_unknown(&mut self, unknown: usize) {
+        if unknown > std::mem::replace(&mut self.unknown, unknown) {
+            self.left = REQUESTS_FOR_DOWN;
+        }
     }
 }
 
@@ -47,7 +61,7 @@ impl Cluster {
     /// Notes that a member is down. If it died before it could answer, others may know its time.
     pub(super) fn ask_about_down_member(&mut self, member: &Identity) {
         if !self.membership.absences().has_announced(member) {
-            self.requests_for_down = RequestsForDown::default();
+            self.requests_for_down.left = REQUESTS_FOR_DOWN;
         }
     }
 
@@ -64,7 +78,9 @@ impl Cluster {
         let active = self.membership.active().values();
         let missing = active.filter(|it| !absences.has_announced(it));
         let missing = Vec::from_iter(missing.filter(|it| self.takes_announcements(it)).copied());
-        let with_down = self.requests_for_down.0 > 0;
+        let unknown = absences.awaited().filter(|it| !absences.has_announced(it)).count();
+        self.requests_for_down.note_unknown(unknown);
+        let with_down = self.requests_for_down.left > 0;
         let pretends_older = self.producers.wire < ANNOUNCEMENTS_VERSION;
         if missing.is_empty() && !with_down || pretends_older {
             return;
@@ -87,7 +103,7 @@ impl Cluster {
             );
         }
         if let Some(other) = self.any_of(&all) {
-            self.requests_for_down.0 = self.requests_for_down.0.saturating_sub(1);
+            self.requests_for_down.left = self.requests_for_down.left.saturating_sub(1);
             self.send_to_member(now, other, Message::AskAnnouncements { members, with_down });
         }
     }

@@ -87,9 +87,12 @@ impl Absences {
         }
     }
 
-    /// Each member that has announced its `forget_after`, with its epoch and that time.
+    /// Each member that has announced its `forget_after`, with its epoch and that time. Forgotten
+    /// ones are left out.
     pub fn announced(&self) -> impl Iterator<Item = (NodeId, u64, Duration)> {
-        self.announced.iter().filter_map(|(node, (epoch, forget_after))| match forget_after {
+        let is_forgotten = |node| self.absent.get(node).is_some_and(|it| it.forgotten_at.is_some());
+        let present = self.announced.iter().filter(move |(node, _)| !is_forgotten(*node));
+        present.filter_map(|(node, (epoch, forget_after))| match forget_after {
             ForgetAfter::Set(time) => Some((*node, *epoch, *time)),
             ForgetAfter::Unknown | ForgetAfter::Unset => None,
         })
@@ -232,8 +235,9 @@ impl Absences {
             }
         }
 
-        let is_awaited = |node| self.absent.get(&node).is_some_and(|it| it.forgotten_at.is_none());
-        self.announced.retain(|node, _| active.contains_key(node) || is_awaited(*node));
+        // A joining node may still hear of a forgotten member's death, and asks for its time.
+        self.announced
+            .retain(|node, _| active.contains_key(node) || self.absent.contains_key(node));
     }
 }
 

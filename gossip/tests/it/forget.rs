@@ -81,3 +81,17 @@ fn a_partition_heals_without_a_seed_long_after_both_sides_have_forgotten_each_ot
         assert_eq!([net.members(1), net.members(2)], [[addr(2), addr(3)]; 2]);
     }
 }
+
+#[test]
+fn a_node_that_hears_of_a_forgotten_members_death_does_not_wait_for_it() {
+    let mut net = Net::default();
+    start(&mut net, 1, 1, Some(600));
+    let gone = start(&mut net, 2, 1, Some(2));
+    net.run(5 * SECOND);
+    net.kill(gone);
+    // The first node is alone now, so the next member gets its broadcast of the death.
+    net.run(10 * SECOND);
+    let new = start(&mut net, 3, 1, Some(600));
+    net.run(10 * SECOND);
+    assert_eq!((awaited(&net, 0), awaited(&net, new)), (vec![], vec![]));
+}
