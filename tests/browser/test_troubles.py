@@ -165,9 +165,15 @@ def test_all_members_are_listed(site, browser):
     assert browser.rows() == names
     row = browser.row(last)
     left, only_here = ("1", "0") if site.trouble == "drained" else ("15", "15")
-    assert [row["Node"], row["Unfinished"], row["Only here"]] == [f"{last} {tag}", left, only_here]
+    # The figures of a node that does not answer come with their age.
+    age = r" \(.+ ago\)" if site.trouble == "killed" else ""
+    assert row["Node"] == f"{last} {tag}"
+    assert re.fullmatch(left + age, row["Unfinished"]) and re.fullmatch(only_here + age, row["Only here"]), row
     browser.press(last)
-    browser.shows(f"Losing its disk would lose {'no' if only_here == '0' else only_here} message")
+    if site.trouble == "killed":
+        browser.shows("ago, 15 messages are stored only on its disk")
+    else:
+        browser.shows(f"Losing its disk would lose {'no' if only_here == '0' else only_here} message")
     assert browser.heading() == f"{last} {tag}"
     assert ("orders/audit" in browser.rows()) == (site.trouble != "killed")
     check(browser, site, "drained")
