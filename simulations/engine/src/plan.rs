@@ -315,7 +315,7 @@ pub struct BrokerPlan {
     /// `--repair-after`.
     #[serde(default = "first_repair_after", skip_serializing_if = "is_first_repair_after")]
     pub repair_after: Duration,
-    /// `--forget-after` of the first node; see [`Self::forget_after_at`]. `None`: the default.
+    /// `--forget-after` of the first node; see `forget_after_at`. `None`: the default.
     #[serde(default, skip_serializing_if = "is_default")]
     pub forget_after: Option<Duration>,
     /// Whether `min_replicas` comes from `--safety`, which fits it to the size of the cluster.
