@@ -52,9 +52,11 @@ fn long_run_a_thousand_nsqds_with_the_longest_names_fit_one_node_and_reach_a_new
     start(&mut net, VERSION);
     let topics = Vec::from_iter((0..100).map(|number| format!("{number:064}")));
     let channels = ["a".repeat(64), "b".repeat(64)];
+    let mut nsqds = Vec::new();
     for number in 0..1_000 {
         write(&mut net, 0, |own| {
             let id = own.try_connect(nsqd(number, "1.3.0")).unwrap();
+            nsqds.push(id);
             for topic in &topics {
                 assert!(channels.iter().all(|it| own.try_register(id, topic, Some(it))));
             }
@@ -63,7 +65,12 @@ fn long_run_a_thousand_nsqds_with_the_longest_names_fit_one_node_and_reach_a_new
     // After a deletion is forgotten, only a snapshot can bring the state to another node.
     write(&mut net, 0, |own| own.register(ProducerId::NSQD, "gone", None));
     write(&mut net, 0, |own| own.delete("gone", None));
-    net.run(700 * SECOND);
+    for _ in 0..4 {
+        net.run(175 * SECOND);
+        for &id in &nsqds {
+            write(&mut net, 0, |own| own.producer_seen(id));
+        }
+    }
     let newcomer = start(&mut net, VERSION);
     net.run(5 * SECOND);
     assert_eq!(net.nodes[newcomer].cluster.counters()["snapshot_applied"], 1);
