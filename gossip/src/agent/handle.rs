@@ -188,9 +188,9 @@ impl Handle {
         was_there
     }
 
-    /// See [`Catalogue::inherited_names`](crate::catalogue::Catalogue::inherited_names).
-    pub fn inherited_names(&self) -> Vec<(Arc<str>, Option<Arc<str>>)> {
-        self.shared.cluster.lock().catalogue().inherited_names()
+    /// See [`crate::catalogue::Catalogue::names_of_absent_members`].
+    pub fn names_of_absent_members(&self) -> Vec<(Arc<str>, Option<Arc<str>>)> {
+        Vec::from_iter(self.shared.cluster.lock().catalogue().names_of_absent_members())
     }
 
     /// See [`Registrar::forget_name`].
@@ -209,6 +209,11 @@ impl Handle {
             own.delete_name(topic, channel);
             channel.is_none_or(|channel| view.has_channel(topic, channel))
         })
+    }
+
+    /// See [`Cluster::sees_its_cluster`](crate::cluster::Cluster::sees_its_cluster).
+    pub fn sees_its_cluster(&self) -> bool {
+        self.shared.cluster.lock().sees_its_cluster()
     }
 
     /// See [`Cluster::has_found_cluster`](crate::cluster::Cluster::has_found_cluster).

@@ -97,6 +97,16 @@ impl Catalogue {
         names.map(|key| (key.topic, Some(key.channel).filter(|it| !it.is_empty()))).collect()
     }
 
+    /// The names that this node shows for members that are gone: those that it has
+    /// [inherited](Self::inherited_names), and those in the states of members that are down.
+    pub fn names_of_absent_members(&self) -> BTreeSet<(Name, Option<Name>)> {
+        let keys = self.inactive().flat_map(|(_, remote)| remote.node_state.live());
+        let of_down = keys.filter(|(key, _)| is_durable(key)).map(|(key, _)| {
+            (Arc::clone(&key.topic), (!key.channel.is_empty()).then(|| Arc::clone(&key.channel)))
+        });
+        of_down.chain(self.inherited_names()).collect()
+    }
+
     /// Whether this node has `key` only because it has inherited the name.
     pub(crate) fn is_inherited(&self, key: &Key) -> bool {
         self.names.inherited.contains_key(key)

@@ -111,6 +111,13 @@ impl Cluster {
         self.exchanged_at.is_some() || self.join.is_synced() && self.join.peers().is_empty()
     }
 
+    /// Whether the list of members shows the cluster of this node. It does not if all members have
+    /// gone since the join, because they may have known of others beyond a network partition.
+    pub fn sees_its_cluster(&self) -> bool {
+        self.has_found_cluster()
+            && (self.exchanged_at.is_none() || !self.membership.active().is_empty())
+    }
+
     /// Seeds that refuse this node or were never met.
     pub fn seed_troubles(&self) -> Vec<SeedFailure> {
         self.seeds.troubles(&self.boot, self.membership.active())

@@ -281,6 +281,7 @@ impl<H: Host> Executor<'_, H> {
         if let Subject::Queue(queue, Aspect::Deletion) = subject
             && let Some(topic) = self.host().topic_after_creation(queue.topic())
         {
+            self.end_cluster_pauses(&topic, queue);
             self.adopt_topic(&topic);
         }
     }

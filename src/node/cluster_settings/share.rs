@@ -164,7 +164,7 @@ async fn exchange_regularly(registry: &Arc<Registry>) {
 }
 
 fn forget_deleted_names(registry: &Registry) {
-    let names = registry.cluster().handle().inherited_names();
+    let names = registry.cluster().handle().names_of_absent_members();
     for queue in names.iter().filter_map(|(topic, channel)| Queue::parse(topic, channel.as_deref()))
     {
         registry.executor().forget_if_deleted(&queue);

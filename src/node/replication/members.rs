@@ -29,8 +29,10 @@ pub(super) fn check_lost(registry: &Registry) -> bool {
 pub(super) fn poll(registry: &Arc<Registry>) {
     let replication = registry.replication();
     let (me, _) = replication.identity();
-    let has_found_cluster = registry.cluster().handle().has_found_cluster();
+    // The first member may come, or the last one may go, while the list is being fetched.
+    let saw_cluster = registry.cluster().handle().sees_its_cluster();
     let all = registry.cluster().handle().members();
+    let has_found_cluster = saw_cluster && registry.cluster().handle().sees_its_cluster();
     let zone = |member: &agent::Member| {
         let record = member.record.as_ref();
         record.map(|record| record.producer.topology_zone.clone()).unwrap_or_default()

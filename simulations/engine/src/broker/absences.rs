@@ -13,6 +13,8 @@ pub(crate) struct Sighting {
     pub(crate) machine: u32,
     /// How often the address of its gossip had changed.
     pub(crate) moves: u8,
+    /// When the two first ran and reached each other.
+    pub(crate) met_at: u64,
     /// When the two last ran and reached each other. With replication, they also had a stream.
     pub(crate) reached_at: u64,
     /// When the gossip of the process last listed the node.
@@ -47,7 +49,8 @@ impl Absences {
     }
 
     pub(crate) fn note_reached(&mut self, viewer: usize, node: NodeId, sighting: Sighting) {
-        self.by_viewer.entry(viewer).or_default().insert(node, sighting);
+        let known = self.by_viewer.entry(viewer).or_default().entry(node).or_insert(sighting);
+        *known = Sighting { met_at: known.met_at, ..sighting };
     }
 
     /// Notes that the gossip of `viewer` still lists a node that it has reached before.

@@ -190,10 +190,15 @@ impl RequestLedger {
         topic == QUIET_TOPIC && last.is_some_and(|it| it.request == Request::Delete)
     }
 
+    /// When a topic was last deleted (ns of the run); 0: never.
+    pub(crate) fn deleted_at(&self, topic: u32) -> u64 {
+        self.last(topic, None, &[Request::Delete]).map_or(0, |it| it.at)
+    }
+
     /// Whether no node may have a topic. By the clocks, a message from just before its deletion may
     /// be a newer one.
     pub(crate) fn must_be_gone(&self, topic: u32) -> bool {
-        let deleted_at = self.last(topic, None, &[Request::Delete]).map_or(0, |it| it.at);
+        let deleted_at = self.deleted_at(topic);
         let is_older = |it: &Stored| it.topic != topic || it.at + SKEW_NS_MAX < deleted_at;
         self.is_topic_gone(topic) && self.messages.values().all(is_older)
     }

@@ -60,8 +60,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Drops the name of a queue that the cluster has deleted. Call this now and then for the names
-    /// that this node has inherited, because they may come from a node that had missed the
-    /// deletion.
+    /// that this node shows for absent members, because those may have missed the deletion.
     pub fn forget_if_deleted(self, queue: &Queue) {
         if self.host().replicator().settings().is_deleted(queue) {
             self.host().forget_name(queue);

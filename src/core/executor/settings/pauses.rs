@@ -157,6 +157,24 @@ impl<H: Host> Executor<'_, H> {
         self.switch(core, queue, is_paused.unwrap_or(false), wakes);
     }
 
+    /// Resumes the queues within `deleted` that the cluster had paused before it deleted them. A
+    /// node may have joined in between, on the side of a partition that knew only of the pause.
+    pub(super) fn end_cluster_pauses(self, topic: &Arc<H::Topic>, deleted: &Queue) {
+        let was_paused = |queue: &Queue| {
+            let replicator = self.host().replicator();
+            let entry = replicator.settings().get(&queue.subject(Aspect::Pause));
+            entry.is_some_and(|it| *it.value() == Value::Paused)
+        };
+        let mut queues = queues_of(topic.name(), &topic.stored().lock());
+        queues.retain(|queue| deleted.contains(queue) && was_paused(queue));
+        for queue in &queues {
+            self.change(topic, |core, _, wakes| self.end_pause(core, queue, wakes));
+        }
+        if !queues.is_empty() {
+            self.save_topic(topic);
+        }
+    }
+
     pub(super) fn has_home(self, topic: &TopicName) -> bool {
         self.home_role(topic) != HomeRole::NoHome
     }

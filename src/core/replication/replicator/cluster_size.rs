@@ -15,8 +15,8 @@ use super::Replicator;
 use crate::cluster_settings::REPLICAS_MAX;
 
 impl Replicator {
-    /// Notes that gossip has reached a seed or an earlier member, or knows that there is none. Call
-    /// this after the members of that moment were passed in.
+    /// Notes that gossip has joined other members, or knows that there are none. Call this after
+    /// the members of that moment were passed in.
     pub const fn note_cluster_found(&mut self) {
         self.liveness.note_cluster_found();
     }

@@ -26,6 +26,9 @@ const TOLERANCE: Duration = Duration::from_secs(2);
 /// Time in which all nodes notice that a machine has vanished, also after a partition.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 
+/// Time in which a node learns the `forget_after` of a new member. It asks once a second.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(2);
+
 /// Most nodes for which F2 is checked. Each keeps a table of all others.
 const VIEWERS_MAX: usize = 16;
 
@@ -109,6 +112,7 @@ impl World<'_> {
                     index,
                     machine: b.hosts[index].machine,
                     moves: self.nodes[index].moves,
+                    met_at: self.now,
                     reached_at: self.now,
                     listed_at: self.now,
                 };
@@ -156,7 +160,11 @@ impl World<'_> {
             let place = &self.nodes[seen.index];
             let Some(by) = self.who_gave_up(b, viewer, (node, seen), awaited) else { continue };
             let gone = Duration::from_nanos(self.now - seen.reached_at);
-            let least = b.plan.forget_after_at(seen.index);
+            let mut least = b.plan.forget_after_at(seen.index);
+            if seen.reached_at < seen.met_at + nanos(ANNOUNCED_WITHIN) {
+                // The node may have gone before it could answer. The viewer's own time holds then.
+                least = least.min(b.plan.forget_after_at(viewer));
+            }
             if gone + TOLERANCE < least {
                 let what = format!("peer={} id={node} by={by} gone={gone:.1?}", seen.index);
                 return Err(violation("F2", "waits-long-enough", viewer, what));

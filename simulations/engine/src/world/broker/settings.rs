@@ -164,10 +164,10 @@ impl World<'_> {
             }
         } else if round.is_multiple_of(rounds) {
             let cluster = self.nodes[index].cluster.as_ref();
-            let inherited = cluster.map(|it| it.catalogue().inherited_names()).unwrap_or_default();
+            let kept = cluster.map(|it| it.catalogue().names_of_absent_members());
+            let kept = kept.unwrap_or_default();
             self.on_machine(b, index, |machine| {
-                for queue in
-                    inherited.iter().filter_map(|(topic, it)| Queue::parse(topic, it.as_deref()))
+                for queue in kept.iter().filter_map(|(topic, it)| Queue::parse(topic, it.as_deref()))
                 {
                     Executor::new(machine).forget_if_deleted(&queue);
                 }
@@ -272,8 +272,8 @@ impl World<'_> {
             if !b.requests.allows_factor(topic, factor) {
                 return broken(format!("topic={} factor={factor:?}", names::topic(topic)));
             }
-            if b.requests.must_be_gone(topic) && (process.has_topic(topic) || row(topic).is_some())
-            {
+            let must_be_gone = b.requests.must_be_gone(topic) && !self.is_at_later_node(b, topic);
+            if must_be_gone && (process.has_topic(topic) || row(topic).is_some()) {
                 let is_here = process.has_topic(topic);
                 return broken(format!(
                     "topic={} was-deleted is-here={is_here}",
@@ -305,6 +305,18 @@ impl World<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a deleted topic is at a machine that came during a partition which kept the deletion
+    /// from it. It has got the messages from a drain, and a deletion is not meant for later nodes.
+    fn is_at_later_node(&self, b: &Brokers, topic: u32) -> bool {
+        let deleted_at = b.requests.deleted_at(topic);
+        let unheard = deleted_at..self.disturbed_until(deleted_at);
+        b.hosts.iter().any(|host| {
+            host.machine > 0
+                && unheard.contains(&host.up_since)
+                && host.process.as_ref().is_some_and(|it| it.has_topic(topic))
+        })
     }
 
     /// R16: once all nodes are back, no consumer gets a message that a request has dropped.

@@ -63,7 +63,7 @@ impl World<'_> {
             }
         }
         let crashed = cluster.crashed_members();
-        let has_found_cluster = cluster.has_found_cluster();
+        let has_found_cluster = cluster.sees_its_cluster();
         self.tell_replicator(b, index, Input::Members(members));
         let announced = cluster.membership().absences().announced();
         self.on_machine(b, index, |it| it.replicator().note_forget_after(announced));
