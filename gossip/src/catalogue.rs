@@ -8,11 +8,11 @@
 //! out the producers of dead nodes, and `TopicRow::lookup` those that are silent or tombstoned.
 
 mod audit;
+mod capacity;
 mod name_pool;
 mod names;
 mod owners;
 mod remote_state;
-mod room;
 mod rows;
 mod unlisted;
 mod view_changes;
@@ -167,7 +167,7 @@ impl Catalogue {
         let is_deletion = value.is_none();
         let is_tombstone = matches!(value, Some(Value::Registered { tombstoned_at_ns: Some(_) }));
         let key = self.name_pool.key(&key);
-        if !self.write_if_room(&key, value) {
+        if !self.write_within_limit(&key, value) {
             return false;
         }
         self.unlisted.remove(&key);
@@ -184,7 +184,7 @@ impl Catalogue {
     }
 
     /// Returns false if nothing changed.
-    fn write_if_room(&mut self, key: &Key, value: Option<Value>) -> bool {
+    fn write_within_limit(&mut self, key: &Key, value: Option<Value>) -> bool {
         if !key.is_valid() || self.own.get(key) == value.as_ref() {
             return false;
         }
@@ -198,7 +198,7 @@ impl Catalogue {
                 |catalogue| catalogue.own.write(key.clone(), value),
             );
         if !is_written {
-            self.note_no_room(quota);
+            self.note_refusal(quota);
         }
         is_written
     }
@@ -314,7 +314,7 @@ impl Catalogue {
         self.end_tombstones(now);
         self.forget_detached(now, seed);
         self.release_names(now);
-        self.review_room();
+        self.review_refusals();
         for topic in self.change_requests.expire(now) {
             sometimes!("wish_expired");
             self.mark_for_rebuild(topic);

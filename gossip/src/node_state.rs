@@ -106,8 +106,8 @@ impl NodeState {
         true
     }
 
-    /// Whether `quota` has room for `count` more registrations, however long their names are.
-    pub fn has_room_for(&self, quota: Quota, count: usize) -> bool {
+    /// Whether `quota` can take `count` more registrations, however long their names are.
+    pub fn has_capacity_for(&self, quota: Quota, count: usize) -> bool {
         self.is_within_quota(quota, Totals::of_registrations(count))
     }
 

@@ -28,9 +28,9 @@ use crate::envelope::ANNOUNCEMENTS_VERSION;
 use crate::node_state::{Key, ProducerId, Quota, Value};
 use crate::producer::{KeyIds, Producer, ProducerRecord};
 
-/// An nsqd whose registrations were refused registers anew when there is room for as many as it
+/// An nsqd whose registrations were refused registers anew when there is capacity for as many as it
 /// lacks, but for at most this many. Its count also has those that it no longer needs.
-const ROOM_TO_RETRY_MAX: usize = 1_000;
+const CAPACITY_TO_RETRY_MAX: usize = 1_000;
 
 /// Nsqds that registered at this node by nsqlookupd's TCP protocol.
 #[derive(Debug)]
@@ -102,7 +102,7 @@ impl Registrar<'_> {
         self.change_record(ProducerId::NSQD, |record| record.keys = keys);
     }
 
-    /// Registers a topic of `producer`, or a channel and its topic, if there is room.
+    /// Registers a topic of `producer`, or a channel and its topic, within the limit.
     pub fn register(&mut self, producer: ProducerId, topic: &str, channel: Option<&str>) {
         let is_known = [ProducerId::NSQD, ProducerId::NAMES].contains(&producer)
             || self.producers.seen.contains_key(&producer);
@@ -114,7 +114,7 @@ impl Registrar<'_> {
         }
     }
 
-    /// As [`register`](Self::register). Returns false if there was no room.
+    /// As [`register`](Self::register). Returns false if that is over the limit.
     pub fn try_register(
         &mut self,
         producer: ProducerId,
@@ -130,10 +130,10 @@ impl Registrar<'_> {
         is_registered
     }
 
-    /// Whether registrations of `producer` were refused, and there is room for them now.
+    /// Whether registrations of `producer` were refused, and there is capacity for them now.
     pub fn should_register_again(&self, producer: ProducerId) -> bool {
         self.producers.refused.get(&producer).is_some_and(|&refused| {
-            self.catalogue.has_room_for(Quota::Registered, refused.min(ROOM_TO_RETRY_MAX))
+            self.catalogue.has_capacity_for(Quota::Registered, refused.min(CAPACITY_TO_RETRY_MAX))
         })
     }
 
@@ -160,7 +160,7 @@ impl Registrar<'_> {
         id
     }
 
-    /// As [`producer_connected`](Self::producer_connected). `None` if there is no room.
+    /// As [`producer_connected`](Self::producer_connected). `None` at the limit.
     pub fn try_connect(&mut self, producer: Producer) -> Option<ProducerId> {
         let id = self.producer_connected(producer);
         if self.catalogue.own().record(id).is_none() {

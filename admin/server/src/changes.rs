@@ -388,7 +388,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Makes the change in gossip. Names were checked. Returns false if a name finds no room.
+    /// Makes the change in gossip. Names were checked. Returns false if a name is over the limit.
     fn say(&self, gossip: &dyn LookupSource) -> bool {
         let Ok(topic) = TopicName::new(self.topic) else { return true };
         let channel = self.channel.and_then(|channel| ChannelName::new(channel).ok());

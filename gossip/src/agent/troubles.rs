@@ -1,4 +1,4 @@
-//! What is wrong with this node's seeds, network and room, in sentences for an operator.
+//! What is wrong with this node's seeds, network and limits, in sentences for an operator.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,7 +27,7 @@ impl Handle {
     }
 
     /// What `/lookup` leaves out because this node's state is full, one sentence each.
-    pub fn room_troubles(&self) -> Vec<String> {
+    pub fn limit_troubles(&self) -> Vec<String> {
         let cluster = self.shared.cluster.lock();
         let catalogue = cluster.catalogue();
         let mut quotas = BTreeSet::from_iter(catalogue.exhausted_quotas());
@@ -102,7 +102,7 @@ impl Handle {
 fn refusal_sentence(who: &str) -> String {
     format!(
         "{who} refuses registrations of nsqds, so /lookup leaves out some of their topics. It has \
-         room for {REGISTRATIONS_MAX} topics and channels."
+         a limit of {REGISTRATIONS_MAX} topics and channels."
     )
 }
 
@@ -112,7 +112,7 @@ fn quota_sentence(quota: Quota) -> String {
         Quota::Own => format!(
             "The node has more topics and channels than it can announce, so /lookup leaves some \
              out. The limit is {NODE_STATE_TOPICS_MAX} topics, or about 100000 names. A restart \
-             announces them if there is room by then."
+             announces them if it is below the limit by then."
         ),
         Quota::Names => format!(
             "The node cannot keep more names of topics and channels that no nsqd has. The limit is \

@@ -1,6 +1,6 @@
 //! How much a node state may hold.
 //!
-//! Three kinds of keys have a limit each, so that none can take the room of another.
+//! Three kinds of keys have a limit each, so that none can crowd out another.
 
 use std::ops::{Add, Sub};
 

@@ -253,7 +253,9 @@ fn a_node_announces_65_535_topics_and_its_deletions_make_room_for_others() {
         assert!(node_state.write(topic(number), Some(Value::REGISTERED)));
     }
     assert!(!node_state.write(topic(70_000), Some(Value::REGISTERED)));
-    assert!(!node_state.has_room_for(Quota::Own, 1) && node_state.has_room_for(Quota::Names, 1));
+    assert!(
+        !node_state.has_capacity_for(Quota::Own, 1) && node_state.has_capacity_for(Quota::Names, 1)
+    );
     let channel = Key::new(ProducerId::NSQD, "topic-1", "c");
     assert!(node_state.write(channel, Some(Value::REGISTERED)), "a channel is no topic");
     assert!(node_state.write(topic(2), None));
@@ -267,7 +269,9 @@ fn whatever_a_node_has_written_fits_a_snapshot_that_others_take() {
     let written = (1..100_000).take_while(|&n| node_state.write(op(n).key, op(n).value)).count();
     assert!((40_000..60_000).contains(&written), "{written}");
     let bytes = |node_state: &NodeState| node_state.snapshot().ops.len() * (16 + 64 + 64 + 12);
-    assert!(bytes(&node_state) <= NODE_STATE_BYTES_MAX && !node_state.has_room_for(Quota::Own, 1));
+    assert!(
+        bytes(&node_state) <= NODE_STATE_BYTES_MAX && !node_state.has_capacity_for(Quota::Own, 1)
+    );
     let mut copy = NodeState::new(0);
     assert!(matches!(copy.apply_snapshot(&node_state.snapshot()), Applied::Changed(_)));
     assert_eq!(copy.len(), node_state.len());

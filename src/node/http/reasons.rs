@@ -169,7 +169,9 @@ fn of_value(code: &str) -> Option<&'static str> {
         "INVALID_ARG_NAME" => "name takes true or false",
         "INVALID_EXIT_WHEN_EMPTY" => "exit_when_empty takes true or false",
         "INVALID_WAIT" => "wait takes a time with a unit, such as 30s",
-        "TOO_MANY_NAMES" => "the node has no room for more names; delete some that are not needed",
+        "TOO_MANY_NAMES" => {
+            "the node has reached its limit of names; delete some that are not needed"
+        }
         "INVALID_INDEX" => "index takes 0, or the last X-NSQ-Gossip-Index",
         _ => return None,
     })

@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_that_finds_no_room_gets_an_error() {
+    async fn a_name_over_the_limit_gets_an_error() {
         let api = api(Arc::new(Names { is_full: true, ..Names::default() }), None, false);
         for line in ["POST /topic/create?topic=t", "POST /channel/create?topic=t&channel=c"] {
             assert_eq!(ask(&api, line).await, r#"503 {"message":"TOO_MANY_NAMES"}"#);

@@ -5,9 +5,9 @@
 //! commands are answered and ignored, because gossip has its topics. Otherwise the member would be
 //! listed twice: here without its drain, and for minutes after its host has died.
 //!
-//! A registration that finds no room gets an error, and the connection stays with those that did.
+//! A registration over the limit gets an error, and the connection stays with the earlier ones.
 //! A stock nsqd never repeats a `REGISTER`, except on a new connection. So its connection is closed
-//! when there is room again.
+//! when there is capacity again.
 //!
 //! Source: nsqlookupd/lookup_protocol_v1.go (nsq 3103474b).
 
@@ -189,7 +189,7 @@ impl Peer {
             (LookupCommand::Register(topic, channel), PeerKind::Producer(producer, _)) => {
                 let channel = channel.as_deref();
                 if !self.handle.write(|own| own.try_register(*producer, &topic, channel)) {
-                    return Ok(Cow::Owned(no_room("REGISTER").payload()));
+                    return Ok(Cow::Owned(over_limit("REGISTER").payload()));
                 }
             }
             (LookupCommand::Unregister(topic, channel), PeerKind::Producer(producer, _)) => {
@@ -220,7 +220,7 @@ impl Peer {
         info!(producer = %remote, address, "producer connected");
         let said = maybe_member.then(|| Box::new(producer.clone()));
         let id = self.handle.write(|own| own.try_connect(producer));
-        let id = id.ok_or_else(|| End::Refused(no_room("IDENTIFY")))?;
+        let id = id.ok_or_else(|| End::Refused(over_limit("IDENTIFY")))?;
         self.kind = PeerKind::Producer(id, said);
         Ok(())
     }
@@ -234,7 +234,7 @@ impl Peer {
                 else {
                     self.handle.write(|own| own.producer_seen(*id));
                     if self.handle.write(|own| own.should_register_again(*id)) {
-                        info!(producer = %self.remote, "there is room; producer must reconnect");
+                        info!(producer = %self.remote, "below the limit again; producer must reconnect");
                         return Err(End::Closed);
                     }
                     return Ok(());
@@ -276,7 +276,7 @@ impl Peer {
 }
 
 /// The error for a command that would exceed the limit of registrations.
-fn no_room(command: &str) -> ClientError {
+fn over_limit(command: &str) -> ClientError {
     let detail = format!(
         "{command} failed: too many registrations; a node takes at most {REGISTRATIONS_MAX} topics \
          and channels, so register at another one"
@@ -342,7 +342,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "takes many seconds"]
-    async fn long_run_a_registration_without_room_gets_an_error_until_there_is_room_again() {
+    async fn long_run_a_registration_over_the_limit_gets_an_error_until_there_is_capacity() {
         let mut peer = peer().await;
         answers(&mut peer, &identify(IDENTIFY));
         let other = peer.handle.write(|registrar| {
@@ -356,13 +356,13 @@ mod tests {
         let (said, end) = answers(&mut peer, longest.as_bytes());
         assert!(said[0].starts_with("E_INVALID REGISTER failed: too many"), "{said:?}");
         assert_eq!((said[1].as_str(), end), ("OK", None));
-        assert!(peer.handle.room_troubles()[0].contains("refuses registrations"));
+        assert!(peer.handle.limit_troubles()[0].contains("refuses registrations"));
 
         peer.handle.write(|registrar| registrar.producer_gone(other));
         assert_eq!(answers(&mut peer, b"PING\n").1.as_deref(), Some("closed"));
         let handle = peer.handle.clone();
         drop(peer);
-        assert_eq!(handle.room_troubles(), [""; 0]);
+        assert_eq!(handle.limit_troubles(), [""; 0]);
     }
 
     #[tokio::test]

@@ -209,7 +209,7 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
     let all = own.into_iter().flatten().chain(fixed);
     let all = all.chain(seeds.into_iter().map(|text| (Kind::Seeds, text)));
     let all = all.chain(gossip.link_troubles().into_iter().map(|text| (Kind::Link, text)));
-    let all = all.chain(gossip.room_troubles().into_iter().map(|text| (Kind::LookupFull, text)));
+    let all = all.chain(gossip.limit_troubles().into_iter().map(|text| (Kind::LookupFull, text)));
     all.map(|(kind, text)| OwnTrouble { kind, text })
         .chain(of_certificates(&node.tls_files))
         .collect()

@@ -29,9 +29,9 @@ pub trait LookupSource: Send + Sync {
     fn members(&self) -> MembersDocument;
     /// The registration table: keys `client::`, `topic:<t>:`, `channel:<t>:<c>`.
     fn debug(&self) -> BTreeMap<String, Vec<DebugProducer>>;
-    /// Registers the name of a topic. Returns false if there is no room for it.
+    /// Registers the name of a topic. Returns false at the limit of names.
     fn create_topic(&self, topic: &TopicName) -> bool;
-    /// Registers the names of a topic and its channel. Returns false if there is no room for them.
+    /// Registers the names of a topic and its channel. Returns false at the limit of names.
     fn create_channel(&self, topic: &TopicName, channel: &ChannelName) -> bool;
     /// Removes a topic, its channels and their registrations.
     fn delete_topic(&self, topic: &str);

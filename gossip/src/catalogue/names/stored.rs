@@ -19,7 +19,7 @@ use super::{Catalogue, Source, has_name, is_durable, name_of, of_topic};
 use crate::NodeId;
 use crate::node_state::{Entry, Key, ProducerId};
 
-/// Largest file of names, for its writer and its reader: twice the room for names.
+/// Largest file of names, for its writer and its reader: twice the limit for names.
 pub const NAMES_FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Most witnesses in a file.

@@ -167,7 +167,8 @@ impl World<'_> {
             let kept = cluster.map(|it| it.catalogue().names_of_absent_members());
             let kept = kept.unwrap_or_default();
             self.on_machine(b, index, |machine| {
-                for queue in kept.iter().filter_map(|(topic, it)| Queue::parse(topic, it.as_deref()))
+                for queue in
+                    kept.iter().filter_map(|(topic, it)| Queue::parse(topic, it.as_deref()))
                 {
                     Executor::new(machine).forget_if_deleted(&queue);
                 }

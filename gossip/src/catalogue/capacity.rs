@@ -1,4 +1,4 @@
-//! Decides whether this node's state has room for another key, and remembers what had none.
+//! Decides whether this node's state can take another key, and remembers what it has refused.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use crate::producer::ProducerRecord;
 const RELEASE_WITH_SMALL_STATES: &str = "1.3.0+grapevine.0.5.0";
 
 impl Catalogue {
-    /// Whether `quota` has room for `count` more registrations, however long their names are.
-    pub fn has_room_for(&self, quota: Quota, count: usize) -> bool {
-        self.own.has_room_for(quota, count) && !self.is_held_to_small_state(quota, count)
+    /// Whether `quota` can take `count` more registrations, however long their names are.
+    pub fn has_capacity_for(&self, quota: Quota, count: usize) -> bool {
+        self.own.has_capacity_for(quota, count) && !self.is_held_to_small_state(quota, count)
     }
 
     /// The quotas that have refused a key, and are still used up.
     pub fn exhausted_quotas(&self) -> impl Iterator<Item = Quota> {
-        self.exhausted.iter().copied().filter(|quota| !self.has_room_for(*quota, 1))
+        self.exhausted.iter().copied().filter(|quota| !self.has_capacity_for(*quota, 1))
     }
 
-    /// The records of the nsqlookupd members that have no room for another registration. Nobody
+    /// The records of the nsqlookupd members that cannot take another registration. Nobody
     /// asks such a member for its troubles, so the node with the lowest id reports them.
     pub fn full_nsqlookupds(&self) -> Vec<Arc<ProducerRecord>> {
         let mut full = Vec::new();
@@ -31,7 +31,7 @@ impl Catalogue {
                 if *owner < self.me {
                     return Vec::new();
                 }
-            } else if !node_state.has_room_for(Quota::Registered, 1) {
+            } else if !node_state.has_capacity_for(Quota::Registered, 1) {
                 full.push(Arc::clone(record));
             }
         }
@@ -50,7 +50,7 @@ impl Catalogue {
     }
 
     /// Whether a new key must be refused for the sake of an older member. Deletions are forgotten
-    /// early if that makes room.
+    /// early if that frees capacity.
     pub(super) fn must_stay_small(&mut self, quota: Quota) -> bool {
         if self.is_too_large_for_member(1) {
             self.own.forget_deletions(self.own.ver);
@@ -64,15 +64,15 @@ impl Catalogue {
         quota != Quota::Own && self.is_too_large_for_member(count)
     }
 
-    /// Notes that a new key has found no room, and logs the first one.
-    pub(super) fn note_no_room(&mut self, quota: Quota) {
+    /// Notes that a new key was refused, and logs the first one.
+    pub(super) fn note_refusal(&mut self, quota: Quota) {
         if self.exhausted.insert(quota) {
             tracing::warn!(?quota, "too many topics and channels; /lookup does not list new ones");
         }
     }
 
-    /// Forgets the refusals of quotas that have room again.
-    pub(super) fn review_room(&mut self) {
+    /// Forgets the refusals of quotas that are below their limits again.
+    pub(super) fn review_refusals(&mut self) {
         self.exhausted = self.exhausted_quotas().collect();
     }
 }
