@@ -67,6 +67,7 @@ pub(super) struct Driver {
     inbox: mpsc::Receiver<StreamEvent>,
     warn_at: Instant,
     check_at: Instant,
+    check_members_at: Instant,
     uptimes: Uptimes,
     /// Members that went down, each with the time until which its leave message may still come.
     pending_downs: Vec<(Instant, Identity)>,
@@ -99,6 +100,7 @@ impl Driver {
             has_left: false,
             address_watch,
             check_at: Instant::now(),
+            check_members_at: Instant::now(),
             logged_troubles: Vec::new(),
             unresolved: BTreeSet::new(),
             state,
@@ -399,6 +401,14 @@ impl Driver {
         self.review_streams();
         let handle = self.handle();
         handle.store_origin_of_member();
+        if self.check_members_at <= Instant::now() {
+            self.check_members_at =
+                self.check_at + handle.watch_period(CHECK_PERIOD) - CHECK_PERIOD;
+            self.check_members(&handle);
+        }
+    }
+
+    fn check_members(&mut self, handle: &Handle) {
         for node in self.uptimes.replaced(&handle.members(), now_since(self.shared.started).at) {
             tracing::info!(%node, "member forgotten; a new node has its address");
             handle.forget(node);

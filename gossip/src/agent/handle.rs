@@ -250,26 +250,31 @@ impl Handle {
         let active = active.map(|it| (it.identity, it.liveness));
         let down = membership.down().into_iter().map(|identity| (identity, Liveness::Down));
         let members = active.chain(down).map(|(identity, liveness)| {
-            let is_refused = cluster.is_older_process(identity.node, identity.epoch);
+            let node_state = catalogue.node_state(identity.node);
+            let record = node_state.and_then(|node_state| node_state.record(ProducerId::NSQD));
+            let is_refused = node_state.is_some_and(|it| it.epoch == identity.epoch)
+                && record.is_some_and(|record| cluster.refuses(record));
             let state = match liveness {
                 Liveness::Alive | Liveness::Suspect if is_refused => MemberState::Down,
                 Liveness::Alive => MemberState::Alive,
                 Liveness::Suspect => MemberState::Suspect,
                 Liveness::Down => MemberState::Down,
             };
-            let node_state = catalogue.node_state(identity.node);
             Member {
                 node: identity.node,
                 address: identity.addr,
                 state,
                 epoch: identity.epoch,
                 version: node_state.map_or(0, |node_state| node_state.ver),
-                record: node_state
-                    .and_then(|node_state| node_state.record(ProducerId::NSQD))
-                    .cloned(),
+                record: record.cloned(),
             }
         });
         members.collect()
+    }
+
+    /// See [`Cluster::watch_period`].
+    pub fn watch_period(&self, period: Duration) -> Duration {
+        self.shared.cluster.lock().watch_period(period)
     }
 
     /// See [`Cluster::older_nodes`].

@@ -35,7 +35,6 @@ use std::time::Duration;
 
 use grapevine_net::sockets;
 use parking_lot::Mutex;
-use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
@@ -52,7 +51,7 @@ pub(super) use self::keys::OpenStreams;
 pub struct Kind {
     /// The first bytes of the stream. The first byte differs for each kind.
     name: [u8; 4],
-    /// How much is read from the socket ahead of the next frame.
+    /// How much is read from the socket ahead of the next frame, once the stream is busy.
     buffer_bytes: usize,
     /// Longest time for one write; `None` if the other end may hold this one back for ever.
     write_max: Option<Duration>,
@@ -167,10 +166,9 @@ impl Stream {
         let greeted = greeting::exchange(&mut socket, kind, keys, me, is_opener).await?;
         let (registration, new_keys, revoked) = keys::register(&gossip.shared, &greeted)?;
         let (reader, writer) = socket.into_split();
-        let reader = BufReader::with_capacity(kind.buffer_bytes, reader);
         Ok(Self {
             peer: greeted.peer,
-            reader: Reader::new(reader, format, greeted.takes, registration),
+            reader: Reader::new(reader, kind, format, greeted.takes, registration),
             writer: Writer::new(writer, kind, format, me, greeted.sends, new_keys),
             revoked,
         })

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
 use grapevine_protocol::documents::MemberState;
 
 use super::Member;
+use crate::producer::ProducerRecord;
 use crate::{NodeId, Producer};
 
 /// A member may have been dead for this long when it is found to be down.
@@ -25,9 +27,32 @@ struct Uptime {
     node: NodeId,
     /// Its addresses for clients. The record of a member that is down goes after some minutes.
     client_addresses: Vec<String>,
+    /// The record that they come from.
+    record: Option<Arc<ProducerRecord>>,
     /// The first and the last time at which the member was seen to run.
     first: Moment,
     last: Moment,
+}
+
+impl Uptime {
+    const fn new(node: NodeId, now: Moment) -> Self {
+        Self { node, client_addresses: Vec::new(), record: None, first: now, last: now }
+    }
+
+    fn update(&mut self, member: &Member, now: Moment) {
+        // This runs twice a second for each member, so addresses are made only of a new record.
+        let is_new = |record: &&Arc<ProducerRecord>| {
+            self.record.as_ref().is_none_or(|known| !Arc::ptr_eq(known, record))
+        };
+        let nsqd = member.record.as_ref().filter(is_new).filter(|it| it.producer.tcp_port != 0);
+        if let Some(record) = nsqd {
+            self.client_addresses = client_addresses(&record.producer, member.address);
+            self.record = Some(Arc::clone(record));
+        }
+        if member.state != MemberState::Down && !self.client_addresses.is_empty() {
+            self.last = self.last + now.since(self.last).saturating_sub(UNNOTICED_MAX);
+        }
+    }
 }
 
 impl Uptimes {
@@ -41,32 +66,29 @@ impl Uptimes {
     /// Takes the present members. Returns those that are down and have a successor.
     pub(super) fn replaced(&mut self, members: &[Member], now: Moment) -> Vec<NodeId> {
         let mut before = std::mem::take(&mut self.0);
-        let mut oldest_at: BTreeMap<String, Moment> = BTreeMap::new();
-        for Member { node, address, state, record, .. } in members {
-            let known = before.remove(address).filter(|uptime| uptime.node == *node);
-            let mut uptime = known.unwrap_or(Uptime {
-                node: *node,
-                client_addresses: Vec::new(),
-                first: now,
-                last: now,
-            });
-            let nsqd = record.as_ref().filter(|record| record.producer.tcp_port != 0);
-            if let Some(record) = nsqd {
-                uptime.client_addresses = client_addresses(&record.producer, *address);
+        let uptimes = members.iter().map(|member| {
+            let known = before.remove(&member.address).filter(|it| it.node == member.node);
+            let mut uptime = known.unwrap_or_else(|| Uptime::new(member.node, now));
+            uptime.update(member, now);
+            (member.address, uptime)
+        });
+        self.0 = uptimes.collect();
+        if members.iter().all(|member| member.state != MemberState::Down) {
+            return Vec::new();
+        }
+
+        let mut oldest_at: BTreeMap<&str, Moment> = BTreeMap::new();
+        let running = members.iter().filter(|member| member.state != MemberState::Down);
+        for uptime in running.filter_map(|member| self.0.get(&member.address)) {
+            for client_address in &uptime.client_addresses {
+                let oldest = oldest_at.entry(client_address).or_insert(uptime.first);
+                *oldest = uptime.first.min(*oldest);
             }
-            if *state != MemberState::Down && !uptime.client_addresses.is_empty() {
-                uptime.last = uptime.last + now.since(uptime.last).saturating_sub(UNNOTICED_MAX);
-                for client_address in &uptime.client_addresses {
-                    let oldest = oldest_at.entry(client_address.clone()).or_insert(uptime.first);
-                    *oldest = uptime.first.min(*oldest);
-                }
-            }
-            self.0.insert(*address, uptime);
         }
         let down = members.iter().filter(|member| member.state == MemberState::Down);
         let replaced = down.filter_map(|member| {
             let uptime = self.0.get(&member.address)?;
-            let mut starts = uptime.client_addresses.iter().filter_map(|it| oldest_at.get(it));
+            let mut starts = uptime.client_addresses.iter().filter_map(|it| oldest_at.get(&**it));
             starts.any(|start| *start > uptime.last).then_some(member.node)
         });
         replaced.collect()
@@ -91,7 +113,7 @@ mod tests {
     fn member(id: u16, state: MemberState) -> Member {
         let producer =
             Producer { broadcast_address: "mq".to_owned(), tcp_port: 4150, ..Default::default() };
-        let record = crate::producer::ProducerRecord {
+        let record = ProducerRecord {
             producer: producer.into(),
             active: true,
             draining: false,

@@ -43,12 +43,17 @@ const FORGOTTEN_TURN: u32 = 8;
 /// Most members stored for the next start.
 const PEERS_MAX: usize = 64;
 
+/// With each this many members, periodic looks at all of them become rarer, up to the factor below.
+const MEMBERS_PER_WATCH_STEP: usize = 40;
+const WATCH_STEPS_MAX: usize = 5;
+
 /// Deadlines and state of periodic work.
 #[derive(Debug, Default)]
 pub(super) struct Periodic {
     next_tick: Moment,
 
     next_reconnect: Moment,
+    next_version_check: Moment,
     next_peers: Moment,
     peers: Vec<std::net::SocketAddr>,
 
@@ -78,6 +83,13 @@ impl Periodic {
 }
 
 impl Cluster {
+    /// The time between two looks at all members, for work that a small cluster does once in each
+    /// `period`. Otherwise the cost of an idle node would grow with the size of the cluster.
+    pub fn watch_period(&self, period: Duration) -> Duration {
+        let steps = 1 + self.membership.active().len() / MEMBERS_PER_WATCH_STEP;
+        period * steps.min(WATCH_STEPS_MAX) as u32
+    }
+
     pub(super) fn handle_wake(&mut self, now: ClusterTime) {
         let at = now.at;
         if self.is_stopped {
@@ -182,7 +194,10 @@ impl Cluster {
         self.ask_for_announcements(at);
         self.hurry_if_alone(at);
         self.draw_id_if_due(at);
-        self.log_older_nodes();
+        if self.periodic.next_version_check <= at + TICK_EARLY {
+            self.periodic.next_version_check = at + self.watch_period(TICK);
+            self.log_older_nodes();
+        }
         if self.periodic.next_peers <= at {
             self.remember_peers();
             let has_some = !self.periodic.peers.is_empty();

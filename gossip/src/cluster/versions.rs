@@ -4,10 +4,13 @@
 //! [lower version](crate::envelope::JOIN_VERSION). So this node gets its record. From then on all
 //! that it sends is dropped, and it is soon down like any silent member.
 
+use grapevine_protocol::VERSION;
+
 use super::Cluster;
 use crate::NodeId;
 use crate::envelope::WIRE_VERSION;
 use crate::node_state::{NodeState, ProducerId};
+use crate::producer::ProducerRecord;
 
 /// The major and minor number of the oldest release that may be a member. The wire version does not
 /// tell, because 0.2.0 to 0.4.0 have the present one.
@@ -36,10 +39,15 @@ impl Cluster {
     /// Whether the owner of `node_state` cannot open what this node writes, or runs a release that
     /// is refused.
     fn is_too_old(&self, node_state: &NodeState) -> bool {
+        node_state.record(ProducerId::NSQD).is_some_and(|record| self.refuses(record))
+    }
+
+    /// The same for the record of the owner's nsqd.
+    pub(crate) fn refuses(&self, record: &ProducerRecord) -> bool {
         let written = self.envelopes.codec().format().version;
-        node_state.record(ProducerId::NSQD).is_some_and(|record| {
-            record.wire < written || is_refused_release(&record.producer.version)
-        })
+        // This runs for each member, and nearly all of them have this node's version.
+        let version = &record.producer.version;
+        record.wire < written || *version != VERSION && is_refused_release(version)
     }
 
     /// Logs the nodes that are too old, once for each node.
@@ -101,6 +109,6 @@ mod tests {
         for release in ["0.5.0", "0.5.1", "0.7.0-rc.1", "0.10.0", "1.0.0", "1.4.0", "next"] {
             assert!(!is_refused(release), "{release}");
         }
-        assert!(!is_refused_release(grapevine_protocol::VERSION));
+        assert!(!is_refused_release(VERSION));
     }
 }

@@ -30,7 +30,7 @@ async fn run_id_marks(registry: &Arc<Registry>) {
         false => 0, // the start could not save them
     };
     loop {
-        tokio::time::sleep(ROUND).await;
+        task::pause(ROUND).await;
         if registry.ids().high_water() != saved {
             let registry = Arc::clone(registry);
             saved = task::blocking(move || save_ids(&registry, saved)).await.unwrap_or(saved);

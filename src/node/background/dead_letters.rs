@@ -35,7 +35,7 @@ pub(crate) enum MoveError {
 pub(crate) async fn run(registry: Arc<Registry>) {
     let mut logged = String::new();
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        task::pause(CHECK_INTERVAL).await;
         let mut failed = String::new();
         for topic in registry.active_topics() {
             if topic.dead_letters().has_outgoing()

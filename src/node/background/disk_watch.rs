@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_executor::DISK_WATCH_PERIOD;
+use grapevine_net::task;
 
 use crate::registry::Registry;
 use crate::stalls;
@@ -16,7 +17,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     let replication = registry.replication();
     let timeout = replication.hang_timeout().min(HEALTHY_WAIT_MAX);
     loop {
-        tokio::time::sleep(DISK_WATCH_PERIOD).await;
+        task::pause(DISK_WATCH_PERIOD).await;
         let waited = stalls::longest_wait(DISK_WATCH_PERIOD);
         registry.health().set_hanging(waited >= timeout);
         if registry.executor().note_disk_wait(waited) {

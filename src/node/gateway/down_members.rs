@@ -10,7 +10,7 @@ use grapevine_broker::Signal as _;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::agent::Member;
 use grapevine_net::sockets;
-use grapevine_net::task::Tasks;
+use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::documents::MemberState;
 use tokio::sync::watch;
 use tracing::info;
@@ -37,7 +37,7 @@ pub(super) async fn watch(registry: Arc<Registry>, down: watch::Sender<Processes
             let before = down.send_replace(now.clone());
             close_legs_from(&registry, &(&now - &before), &lost_machines(&members, &before));
         }
-        tokio::time::sleep(MEMBERS_INTERVAL).await;
+        task::pause(registry.cluster().handle().watch_period(MEMBERS_INTERVAL)).await;
     }
 }
 

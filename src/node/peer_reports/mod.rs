@@ -5,6 +5,9 @@ pub(crate) mod stop_notice;
 pub(crate) mod stops;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use self::backlogs::Backlogs;
 use self::stops::Stops;
@@ -15,12 +18,19 @@ pub(crate) struct PeerReports {
     registry: Arc<Registry>,
     backlogs: Backlogs,
     stops: Stops,
+    /// The rounds that pass before the members are reviewed again.
+    rounds_to_skip: AtomicU64,
 }
 
 impl PeerReports {
     pub(crate) fn new(registry: &Arc<Registry>) -> Self {
         let registry = Arc::clone(registry);
-        Self { registry, backlogs: Backlogs::default(), stops: Stops::default() }
+        Self {
+            registry,
+            backlogs: Backlogs::default(),
+            stops: Stops::default(),
+            rounds_to_skip: 0.into(),
+        }
     }
 
     pub(crate) const fn backlogs(&self) -> &Backlogs {
@@ -35,6 +45,10 @@ impl PeerReports {
     pub(crate) fn review(&self) {
         let transitions = self.registry.cluster().handle().recent_transitions();
         self.backlogs.set_own(self.registry.backlog(), transitions.first().map_or(0, |it| it.at));
-        self.review_stops();
+        if self.rounds_to_skip.fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1)).is_err() {
+            let period = self.registry.cluster().handle().watch_period(Duration::from_secs(1));
+            self.rounds_to_skip.store(period.as_secs() - 1, Relaxed);
+            self.review_stops();
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! node opened both, the newer one stays. A stream ends when either node gets another address,
 //! because TCP would take minutes to notice that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -35,7 +35,9 @@ pub(crate) struct Streams {
     opening: BTreeMap<NodeId, tokio::time::Instant>,
     /// The node to which the last opening has begun.
     last_opened: Option<NodeId>,
-    /// The addresses of the members that are alive and have no stream, and since when.
+    /// The members that have had a stream, or their turn for an opening.
+    tried: BTreeSet<NodeId>,
+    /// The addresses of those that are alive and have no stream, and since when.
     missing: BTreeMap<SocketAddr, tokio::time::Instant>,
     count: u64,
     /// Members whose gossip has taken a new epoch since their start.
@@ -114,6 +116,7 @@ impl Streams {
             return None;
         }
         self.note_start(peer.node, peer.epoch, ends.epoch);
+        self.tried.insert(peer.node);
         self.count += 1;
         self.open.insert(
             peer.node,
@@ -237,13 +240,17 @@ impl Streams {
             return false;
         }
         self.opening.insert(node, tokio::time::Instant::now());
+        self.tried.insert(node);
         true
     }
 
     /// Notes which of the other `members` answer in gossip, but have no stream.
     pub(crate) fn note_missing(&mut self, members: &[&agent::Member]) {
         let before = std::mem::take(&mut self.missing);
-        for member in members {
+        self.tried =
+            members.iter().map(|it| it.node).filter(|it| self.tried.contains(it)).collect();
+        // A member that waits for its turn may be in reach, and each missing one is called.
+        for member in members.iter().filter(|it| self.tried.contains(&it.node)) {
             if member.state == MemberState::Alive && !self.open.contains_key(&member.node) {
                 let since = before.get(&member.address).copied();
                 self.missing
@@ -261,6 +268,11 @@ impl Streams {
     pub(crate) fn long_missing(&self) -> Vec<SocketAddr> {
         let lasting = self.missing.iter().filter(|(_, since)| since.elapsed() >= MISSING_MAX);
         lasting.map(|(address, _)| *address).collect()
+    }
+
+    /// Whether a stream is being opened.
+    pub(crate) fn is_opening(&self) -> bool {
+        !self.opening.is_empty()
     }
 
     /// Notes that the attempt to open a stream to `node` is over.
@@ -300,6 +312,17 @@ mod tests {
             streams.end_opening(NodeId(failed));
         }
         assert_eq!(begin(&mut streams), [3, 4, 6]);
+    }
+
+    #[test]
+    fn a_member_is_not_missing_before_its_turn() {
+        let members =
+            [1, 2, 3, 4, 5].map(|id| agent::Member { node: NodeId(id.into()), ..member(id, 5) });
+        let mut streams = Streams::default();
+        streams.begin_openings(NodeId(0), &members.each_ref());
+        streams.note_missing(&members.each_ref());
+        let missing = members.each_ref().map(|member| streams.is_missing(member.address));
+        assert_eq!(missing, [true, true, true, true, false]);
     }
 
     #[test]

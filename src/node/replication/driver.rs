@@ -30,6 +30,7 @@ pub(super) async fn run(registry: Arc<Registry>, number: u64) {
         registry,
         number,
         poll_members_at,
+        polled_at: now,
         send_updates_at,
         check_idle_topics_at: now,
         is_in_cluster: false,
@@ -85,6 +86,7 @@ struct Driver {
     number: u64,
     /// When to read the list of members, and when to report finished messages.
     poll_members_at: Instant,
+    polled_at: Instant,
     send_updates_at: Instant,
     /// When a search for background jobs includes idle topics again. Time alone ends the retention
     /// of a chapter.
@@ -148,16 +150,34 @@ impl Driver {
             }
         }
 
-        if self.poll_members_at <= now {
-            let is_draining = self.registry.is_draining();
-            self.poll_members_at =
-                now + if is_draining { members::DRAIN_PERIOD } else { MEMBERS_PERIOD };
+        // A replica may have come, or a drain may have begun, since a long period was chosen.
+        if self.poll_members_at.min(self.polled_at + self.members_period()) <= now {
+            self.polled_at = now;
             if self.is_in_cluster {
                 members::poll(&self.registry);
             }
+            self.poll_members_at = now + self.members_period();
             self.run_background_jobs(now).await;
         }
         self.replication().submit(self.registry.clock().moment(), Input::Wake);
+    }
+
+    /// The time until the next list of members.
+    fn members_period(&self) -> Duration {
+        if self.registry.is_draining() {
+            return members::DRAIN_PERIOD;
+        }
+        let has_nothing = {
+            let state = self.replication().lock();
+            state.core.next_wake(self.registry.clock().moment()).is_none()
+                && !state.streams.is_opening()
+        };
+        // No failover waits for a node without replicas, and a fleet has hundreds of those.
+        if has_nothing && is_resting(&self.registry) {
+            self.registry.cluster().handle().watch_period(MEMBERS_PERIOD)
+        } else {
+            MEMBERS_PERIOD
+        }
     }
 
     /// Attaches and detaches the chapters that no output concerns. No output is carried out

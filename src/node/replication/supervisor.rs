@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_executor::{DISK_WATCH_PERIOD, UPDATES_PERIOD};
-use grapevine_net::task::Tasks;
+use grapevine_net::task::{self, Tasks};
 use tracing::debug;
 
 use super::driver;
@@ -32,7 +32,11 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     loop {
         let is_calm = busy_at_step.is_none() && driver::is_resting(&registry);
         let is_urgent = replication.is_active() && !is_calm;
-        tokio::time::sleep(if is_urgent { STEP_MAX } else { DISK_WATCH_PERIOD }).await;
+        if is_urgent {
+            tokio::time::sleep(STEP_MAX).await;
+        } else {
+            task::pause(DISK_WATCH_PERIOD).await;
+        }
         while drivers.try_join_next().is_some() {}
         let state = &mut *replication.lock();
         let is_busy = state.core.has_work()

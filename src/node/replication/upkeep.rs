@@ -27,13 +27,13 @@ pub(crate) async fn run(registry: Arc<Registry>) {
 /// Does `work` as soon as the node takes part in replication, and then once in each `period`.
 async fn repeat(registry: &Arc<Registry>, period: Duration, work: fn(Executor<'_, Registry>)) {
     while !registry.replication().is_active() {
-        tokio::time::sleep(MEMBERS_PERIOD).await;
+        task::pause(MEMBERS_PERIOD).await;
     }
     loop {
         let registry = Arc::clone(registry);
         if let Err(error) = task::blocking(move || work(registry.executor())).await {
             error!(%error, "regular work on the files of replication has failed");
         }
-        tokio::time::sleep(period).await;
+        task::pause(period).await;
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_config::Safety;
+use grapevine_net::task;
 use tracing::{info, warn};
 
 use crate::registry::Registry;
@@ -41,7 +42,7 @@ pub(crate) fn why_alone(registry: &Registry) -> Option<String> {
 pub(crate) async fn run(registry: Arc<Registry>) {
     let mut checks_alone = 0_u32;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        task::pause(INTERVAL).await;
         let Some(sentence) = why_alone(&registry) else {
             if std::mem::take(&mut checks_alone) >= CHECKS_ALONE_MIN {
                 info!("this node is no longer alone");

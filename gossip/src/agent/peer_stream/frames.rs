@@ -18,10 +18,21 @@ use crate::framing::LENGTH_BYTES;
 use crate::identity::ProcessId;
 use crate::message::FRAME_BYTES_MAX;
 
+/// The size of a stream's first buffer. A node may have a stream to each of hundreds of members,
+/// and most of those never carry a message.
+const FIRST_BUFFER_BYTES: usize = 1_024;
+
+/// After so many frames, a stream gets the whole buffer of its kind.
+const BUSY_FRAMES: u32 = 1_024;
+
 /// Receives frames.
 #[derive(Debug)]
 pub struct Reader {
-    socket: BufReader<OwnedReadHalf>,
+    /// It is `None` only while its buffer is replaced.
+    socket: Option<BufReader<OwnedReadHalf>>,
+    /// The size to which the buffer has yet to grow, and the frames that have come until then.
+    full_buffer_bytes: Option<usize>,
+    frames: u32,
     format: WireFormat,
     direction: Direction,
     registration: Registration,
@@ -29,13 +40,33 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub(super) const fn new(
-        socket: BufReader<OwnedReadHalf>,
+    pub(super) fn new(
+        socket: OwnedReadHalf,
+        kind: Kind,
         format: WireFormat,
         direction: Direction,
         registration: Registration,
     ) -> Self {
-        Self { socket, format, direction, registration, envelope: Vec::new() }
+        Self {
+            socket: Some(BufReader::with_capacity(FIRST_BUFFER_BYTES, socket)),
+            full_buffer_bytes: Some(kind.buffer_bytes).filter(|it| *it > FIRST_BUFFER_BYTES),
+            frames: 0,
+            format,
+            direction,
+            registration,
+            envelope: Vec::new(),
+        }
+    }
+
+    fn grow_buffer_if_busy(&mut self) {
+        let Some(bytes) = self.full_buffer_bytes else { return };
+        self.frames = self.frames.saturating_add(1);
+        // Bytes that were read ahead would be lost with the old buffer.
+        let is_due = |it: &mut BufReader<_>| self.frames >= BUSY_FRAMES && it.buffer().is_empty();
+        if let Some(old) = self.socket.take_if(is_due) {
+            self.socket = Some(BufReader::with_capacity(bytes, old.into_inner()));
+            self.full_buffer_bytes = None;
+        }
     }
 
     /// Waits for the next frame. The stream is useless if the future is dropped.
@@ -45,8 +76,10 @@ impl Reader {
     /// The socket's error, or `InvalidData` if the frame is too long, damaged, out of order, or has
     /// a key that is not accepted.
     pub async fn read(&mut self) -> io::Result<&[u8]> {
+        self.grow_buffer_if_busy();
+        let socket = self.socket.as_mut().expect("a new buffer takes the place of the old one");
         loop {
-            read_envelope(&mut self.socket, &mut self.envelope, FRAME_BYTES_MAX).await?;
+            read_envelope(socket, &mut self.envelope, FRAME_BYTES_MAX).await?;
             let key = claimed_key(&self.envelope);
             let Some(id) = key.filter(|&id| id != self.direction.key_id()) else {
                 return self.direction.open(self.format, &mut self.envelope).map_err(invalid);

@@ -251,14 +251,14 @@ impl RequestLedger {
 
     /// Whether a request has dropped a message from a channel for certain. In a partition, one side
     /// may release a backlog to
-    /// channels that the other side, which deletes the topic, does not know. And a node that
-    /// `has_left` for good may have been the only one to know of a request.
+    /// channels that the other side, which deletes the topic, does not know. `is_missed` takes the
+    /// node and the time of a request, and tells whether it may never have been applied.
     pub(crate) fn is_dropped(
         &self,
         number: u64,
         channel: u32,
         has_partition: bool,
-        has_left: impl Fn(usize) -> bool,
+        is_missed: impl Fn(usize, u64) -> bool,
     ) -> bool {
         let Some(message) = self.messages.get(&number) else { return false };
         self.made.iter().any(|made| {
@@ -268,7 +268,7 @@ impl RequestLedger {
                 _ => false,
             };
             covers
-                && !has_left(made.node)
+                && !is_missed(made.node, made.at)
                 && made.reaches(message.topic, Some(channel))
                 && message.at + SKEW_NS_MAX < made.at
         })

@@ -15,7 +15,7 @@ use super::{BrokerEvent, Result};
 use crate::broker::requests::{QUIET_TOPIC, SKEW_NS_MAX};
 use crate::broker::{Brokers, CLUSTER_REQUEST, LocalTopic, NameChange, names};
 use crate::oracle::violation;
-use crate::plan::Fault;
+use crate::plan::{Fault, TimedFault};
 use crate::world::{World, nanos, pause};
 
 /// When the first request is made. Without a fault, all nodes have joined by then.
@@ -308,14 +308,23 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Whether a deleted topic is at a machine that came during a partition which kept the deletion
-    /// from it. It has got the messages from a drain, and a deletion is not meant for later nodes.
+    /// Whether a node may have got messages although a request at this time has dropped them. A
+    /// request is not meant for machines that come later, and a partition may keep it from the node
+    /// that drains to such a machine.
+    fn may_have_missed(&self, b: &Brokers, index: usize, requested_at: u64) -> bool {
+        let is_later = b.hosts[index].machine > 0 && b.hosts[index].up_since > requested_at;
+        let is_cut_then = |timed: &TimedFault| {
+            let end = timed.lasts.map_or(u64::MAX, |lasts| nanos(timed.at + lasts));
+            matches!(timed.fault, Fault::Partition(_))
+                && (nanos(timed.at)..end).contains(&requested_at)
+        };
+        is_later && self.plan.faults.iter().any(is_cut_then)
+    }
+
+    /// Whether such a node has a topic that was deleted.
     fn is_at_later_node(&self, b: &Brokers, topic: u32) -> bool {
-        let deleted_at = b.requests.deleted_at(topic);
-        let unheard = deleted_at..self.disturbed_until(deleted_at);
-        b.hosts.iter().any(|host| {
-            host.machine > 0
-                && unheard.contains(&host.up_since)
+        b.hosts.iter().enumerate().any(|(index, host)| {
+            self.may_have_missed(b, index, b.requests.deleted_at(topic))
                 && host.process.as_ref().is_some_and(|it| it.has_topic(topic))
         })
     }
@@ -332,9 +341,12 @@ impl World<'_> {
 
         let has_partition =
             self.plan.faults.iter().any(|it| matches!(it.fault, Fault::Partition(_)));
+        let is_missed = |at_node: usize, at: u64| {
+            self.nodes[at_node].has_left || self.may_have_missed(b, node, at)
+        };
         if is_late
             && self.plan.core.is_none()
-            && b.requests.is_dropped(number, channel, has_partition, |it| self.nodes[it].has_left)
+            && b.requests.is_dropped(number, channel, has_partition, is_missed)
         {
             let what = format!("message={number} channel=c{channel}");
             return Err(violation("R16", "dropped-stays", node, what));
