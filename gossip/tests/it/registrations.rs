@@ -159,6 +159,33 @@ fn a_deleted_name_is_hidden_in_the_state_of_a_dead_node() {
 }
 
 #[test]
+fn a_node_that_is_no_heir_still_reviews_the_names_of_a_dead_member() {
+    let mut net = Net::default();
+    let nodes = [(); 5].map(|()| start(&mut net, VERSION));
+    write(&mut net, nodes[4], |own| own.register(ProducerId::NSQD, "orders", None));
+    net.run(5 * SECOND);
+    net.kill(nodes[4]);
+    net.run(20 * SECOND);
+    let catalogue = net.nodes[nodes[3]].cluster.catalogue();
+    assert_eq!(catalogue.inherited_names(), []);
+    assert_eq!(catalogue.names_of_absent_members(), [("orders".into(), None)].into());
+}
+
+#[test]
+fn a_node_whose_members_have_all_gone_does_not_see_its_cluster() {
+    let mut net = Net::default();
+    let first = start(&mut net, VERSION);
+    net.run(2 * SECOND);
+    assert!(net.nodes[first].cluster.sees_its_cluster(), "it is the first of its cluster");
+    let second = start(&mut net, VERSION);
+    net.run(2 * SECOND);
+    assert!(net.nodes[second].cluster.sees_its_cluster());
+    net.kill(first);
+    net.run(10 * SECOND);
+    assert!(!net.nodes[second].cluster.sees_its_cluster());
+}
+
+#[test]
 fn a_node_catches_up_until_it_has_the_topics_or_finds_no_other_node() {
     const GRACE: Duration = Duration::from_secs(5);
     let is_catching_up = |net: &mut Net, node: usize| {
