@@ -144,6 +144,9 @@ impl Running {
             self.running = self.running.step().await.map_err(failed)?;
         }
 
+        if !self.is_dry_run {
+            self.running.log();
+        }
         let change = self.running.change();
         // A repeated request finds nothing, but must still confirm what the first one did.
         let is_confirmed = self.is_dry_run || self.running.confirm().await.map_err(failed)?;

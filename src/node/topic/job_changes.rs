@@ -4,11 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{JobChange, Role};
+use grapevine_broker::{JobAction, JobChange, MessageState, Role};
 use grapevine_net::task;
+use grapevine_protocol::MessageId;
 use grapevine_replication::Primaries;
 use grapevine_storage::ChapterName;
 use tokio::time::{Instant, sleep};
+use tracing::info;
 
 use super::Topic;
 
@@ -62,6 +64,18 @@ impl RunningChange {
         let replicator = &self.topic.registry.replication().lock().core;
         let is_same = |before| replicator.has_same_primaries(&self.topic.name, before);
         self.primaries.as_ref().is_some_and(is_same) && !self.change.has_met_export()
+    }
+
+    /// Logs a cancellation. The log of requests leaves out the routes that applications use.
+    pub(crate) fn log(&self) {
+        let jobs = self.change.changed();
+        if self.change.action() == JobAction::Cancel && jobs > 0 {
+            let first_id =
+                self.change.listed().iter().find(|(state, _)| *state != MessageState::InFlight);
+            let first_id = first_id.map(|(_, it)| MessageId::from_u64(it.id).to_string());
+            let (topic, channel) = (&self.topic.name, self.change.channel());
+            info!(%topic, %channel, jobs, first_id, "jobs cancelled");
+        }
     }
 
     /// Saves the channel. Returns whether the replicas have confirmed its progress in time.

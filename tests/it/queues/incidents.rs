@@ -80,6 +80,7 @@ fn an_application_finds_and_cancels_its_job_through_a_gateway() {
     }
     assert_eq!(ask("find")["jobs"][0]["state"], "deferred");
     assert_eq!(ask("cancel")["cancelled"], 1);
+    eventually("it is logged", || node.log().contains("jobs cancelled topic=t channel=c jobs=1"));
     assert_eq!(ask("cancel")["message"], "JOB_NOT_FOUND");
     assert_eq!(counts(&cluster.nodes), [0, 1]);
 }

@@ -83,6 +83,16 @@ impl JobChange {
         }
     }
 
+    /// The channel of the jobs.
+    pub const fn channel(&self) -> &ChannelName {
+        &self.channel
+    }
+
+    /// What happens to them.
+    pub const fn action(&self) -> JobAction {
+        self.action
+    }
+
     /// Whether no step is left.
     pub fn is_over(&self) -> bool {
         self.search.is_over() && self.postponed.is_empty()
