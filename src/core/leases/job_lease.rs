@@ -83,6 +83,9 @@ pub type WireLease = [u64; 11];
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct JobLease {
     id: u64,
+    /// When the message was published. Two nodes may give out the same id, but hardly in the same
+    /// nanosecond. `None`: the state comes from a gateway, or from release 0.5.0.
+    timestamp: Option<i64>,
     serial: u32,
     attempts: u16,
     deadlines: Deadlines,
@@ -96,6 +99,7 @@ impl JobLease {
     pub const fn new(id: u64, serial: u32, attempts: u16, deadlines: Deadlines) -> Self {
         Self {
             id,
+            timestamp: None,
             serial,
             attempts,
             deadlines,
@@ -109,6 +113,28 @@ impl JobLease {
     #[must_use]
     pub const fn with_owner(self, owner: Owner) -> Self {
         Self { owner, ..self }
+    }
+
+    /// The same lease, for the message that was published at this time.
+    #[must_use]
+    pub const fn with_timestamp(self, timestamp: Option<i64>) -> Self {
+        Self { timestamp, ..self }
+    }
+
+    /// When the message was published, if that is known.
+    pub const fn timestamp(&self) -> Option<i64> {
+        self.timestamp
+    }
+
+    /// Whether this lease is for the message with this id and this time of its publish.
+    pub fn is_for(&self, id: u64, timestamp: i64) -> bool {
+        self.id == id && self.timestamp.is_none_or(|known| known == timestamp)
+    }
+
+    /// Whether `other` is a state of the same delivery.
+    pub(crate) fn is_same_delivery(&self, other: &Self) -> bool {
+        let is_same_message = other.timestamp.is_none_or(|it| self.is_for(other.id, it));
+        self.id == other.id && self.serial == other.serial && is_same_message
     }
 
     /// The process that has the worker's connection.
@@ -179,7 +205,8 @@ impl JobLease {
 
     /// Adds what another process knows of the same delivery.
     pub(crate) fn join(&mut self, other: &Self) {
-        debug_assert_eq!((self.id, self.serial), (other.id, other.serial));
+        debug_assert!(self.is_same_delivery(other));
+        self.timestamp = self.timestamp.or(other.timestamp);
         if other.deadline() > self.deadline() {
             self.deadlines.next = other.deadline().min(self.deadlines.latest);
             self.deadlines.timeout = other.deadlines.timeout;
@@ -191,7 +218,8 @@ impl JobLease {
         }
     }
 
-    /// The lease for another process. The order of the numbers and their meaning must not change.
+    /// The lease for another process, without its timestamp. The order of the numbers and their
+    /// meaning must not change.
     pub fn encode(&self, now: Moment) -> WireLease {
         let ms = |time: Duration| time.min(TIME_MAX).as_millis() as u64;
         let (kind, delay) = match self.outcome {
@@ -241,6 +269,7 @@ impl JobLease {
         };
         Some(Self {
             id,
+            timestamp: None,
             serial: serial.try_into().ok()?,
             attempts: attempts.try_into().ok()?,
             deadlines: Deadlines::new(now + time(next)?, now + time(latest)?, time(timeout)?),

@@ -36,7 +36,7 @@ impl LeaseTable {
     pub fn merge(&mut self, topic: &TopicName, channel: &ChannelName, lease: JobLease) -> Merged {
         let known = self.get(topic, channel, lease.id());
         let (state, merged) = match known {
-            Some(mut joined) if joined.serial() == lease.serial() => {
+            Some(mut joined) if joined.is_same_delivery(&lease) => {
                 joined.join(&lease);
                 (joined, if Some(joined) == known { Merged::Known } else { Merged::Changed })
             }
@@ -121,6 +121,15 @@ mod tests {
     fn the_answer_to_an_earlier_delivery_does_not_end_a_later_one() {
         assert_eq!(after(&[lease(5), finished(0)], 5), Some(lease(5)));
         assert_eq!(after(&[finished(0), lease(5)], 5), Some(lease(5)));
+    }
+
+    #[test]
+    fn the_answer_for_another_message_with_the_same_id_does_not_end_a_lease() {
+        let running = lease(0).with_timestamp(Some(1));
+        let other = finished(0).with_timestamp(Some(2));
+        assert_eq!(after(&[running, other], 0), Some(other));
+        // A gateway does not know the timestamp.
+        assert_eq!(after(&[running, finished(0)], 0), Some(finished(0).with_timestamp(Some(1))));
     }
 
     #[test]

@@ -99,7 +99,11 @@ impl Channel {
         // Of several copies, the running one has come as a deferred message, and these come last.
         let mut found = BTreeMap::new();
         for (slot, pending) in self.pending.iter() {
-            let is_meant = new.get(&pending.id).is_some_and(|it| pending.attempts <= it.attempts());
+            // Another node may have given the same id to a job that no worker has seen. The answer
+            // to the lease would finish that job.
+            let is_meant = new.get(&pending.id).is_some_and(|it| {
+                it.is_for(pending.id, pending.timestamp) && pending.attempts <= it.attempts()
+            });
             if is_meant && !slot.is_in_flight() {
                 found.insert(pending.id, pending.location());
             }
@@ -124,6 +128,9 @@ impl Channel {
 
     /// Applies the state of a lease to its message, if that is held here. Returns its log.
     pub(crate) fn apply_lease(&mut self, lease: &JobLease, now: Now) -> Option<LogId> {
+        // The lease of another job with the same id may have replaced that of the held one, which
+        // then comes again at its deadline.
+        self.pending.held(lease.id()).filter(|held| lease.is_for(held.id, held.timestamp))?;
         let pending = self.pending.take_held(lease.id())?;
         let log_id = pending.log_id;
         self.follow_lease(pending, lease, now);

@@ -49,6 +49,28 @@ fn a_last_attempt_comes_again_if_its_lease_times_out_because_the_answer_may_be_l
 }
 
 #[test]
+fn the_lease_of_another_node_with_the_same_id_finishes_no_job() {
+    let (mut other, job) = leased(Rules::default());
+    other.finish(&job);
+    let (channel, mut leases) = other.with(|topic, _, _| topic.take_lease_reports()).remove(0);
+    let finished = leases.pop().unwrap();
+
+    for (later_by, is_left) in [(0, false), (1, true)] {
+        let mut bench = working(Rules::default(), 1, 1);
+        let twin = bench.job();
+        assert_eq!(twin.id, job.id);
+        bench.requeue(&twin, MINUTE);
+        let lease = finished.with_timestamp(finished.timestamp().map(|it| it + later_by));
+        bench.with(|topic, now, wakes| {
+            topic.hold(&channel, &[lease], now);
+            topic.apply_leases(&channel, &[lease], now, wakes);
+        });
+        bench.pass(2 * MINUTE);
+        assert_eq!(!bench.jobs().is_empty(), is_left);
+    }
+}
+
+#[test]
 fn a_requeue_of_the_last_attempt_makes_a_dead_letter() {
     let (mut bench, job) = leased(attempts(1));
     bench.requeue(&job, SECOND);
