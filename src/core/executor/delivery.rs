@@ -14,7 +14,7 @@ use grapevine_protocol::TopicName;
 use grapevine_replication::{
     Aspect, Chapter, ChapterState, Entry, Input, PauseScope, Queue, Report, Value,
 };
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Ranges, Reader};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, PROGRESS_FILE, Position, Ranges, Reader};
 use tracing::{error, info, warn};
 
 use crate::host::DiskOf;
@@ -292,8 +292,11 @@ impl<H: Host> Executor<'_, H> {
         topic.stored().save(host.now(), &host.owner(&topic));
         self.places().end_waiting(chapter);
         self.places().set(chapter, Place::Forgotten(topic));
-        if let Err(error) = host.chapter_disk(chapter).and_then(|it| it.remove(CHAPTER_STATE_FILE))
-        {
+        let removed = host.chapter_disk(chapter).and_then(|disk| {
+            disk.remove(PROGRESS_FILE)?;
+            disk.remove(CHAPTER_STATE_FILE)
+        });
+        if let Err(error) = removed {
             error!(%chapter, %error, "cannot remove a replica");
         }
     }

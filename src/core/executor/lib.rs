@@ -18,6 +18,7 @@
 //! | `load` | opening the chapters at a start |
 //! | `outputs` | reading, writing, saving and removing replicas |
 //! | `bookkeeping` | the saves and removals that are done in the background |
+//! | `progress` | the file with the attempts of a chapter |
 //! | `delivery`, `topics` | attaching chapters to their topics, and detaching them |
 //! | `background` | regular work that no output asks for |
 //! | `publish` | publishing into chapters |
@@ -53,6 +54,7 @@ mod letters;
 mod load;
 mod outputs;
 mod places;
+mod progress;
 mod publish;
 mod repair;
 mod repeats;

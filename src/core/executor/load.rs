@@ -130,6 +130,7 @@ impl<H: Host> Executor<'_, H> {
         let is_stale = is_stale && !is_only_here && !mutant!(DeliversOldReplicas);
         let must_assume = state.lacks_channels() && chapter.writer == me;
         self.submit(Input::Found { chapter: chapter.clone(), state, end, is_stale });
+        self.load_progress(chapter)?;
         if let Some(fingerprint) = last {
             self.submit(Input::LastRecord { chapter, fingerprint });
         }

@@ -41,6 +41,9 @@ impl<H: Host> Executor<'_, H> {
             Output::Save { chapter, state, version, is_durable } => {
                 self.save(&chapter, &state, version, is_durable);
             }
+            Output::SaveProgress { chapter, is_durable } => {
+                self.save_progress(&chapter, is_durable)
+            }
             Output::Write { .. } => self.write_all(&[output]),
             Output::Free { chapter, below, is_final } => self.free(&chapter, below, is_final),
             Output::Fetch { chapter, to, range } => self.fetch(&chapter, to, range),

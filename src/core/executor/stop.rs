@@ -258,6 +258,8 @@ impl Stop {
                 return StopStep::WaitUntil(now + POLL_PERIOD);
             }
             executor.end_leases();
+            executor.host().replicator().save_at_end_of_stop();
+            executor.host().wake_driver();
             self.phase = Phase::Reporting { until: now + REPORT_TIME_MAX };
         }
         match self.phase {

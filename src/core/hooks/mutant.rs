@@ -386,6 +386,10 @@ mutants! {
         "the next node of a running job hears neither its touches nor its answer",
     W05 MovesWaitForJobs Everything
         "a planned move waits for running jobs, and takes them away in the end",
+    W06 StartForgetsReplicatedAttempts Everything
+        "a replica that restarts forgets the attempts and delays of failed jobs",
+    W07 FailoverGetsNoAttemptsFromReplicas Everything
+        "a new home that has had no replica gets the jobs without their attempts",
 
     F01 ViewDropsSharedChannel Fleet
         "a channel leaves /lookup when one of its nodes deletes it, although others have it",

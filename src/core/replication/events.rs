@@ -382,6 +382,14 @@ pub enum Output {
         /// Whether the file and its folder must be durable before the answer.
         is_durable: bool,
     },
+    /// Bring the file with the attempts of a chapter up to date. This is always bookkeeping. See
+    /// [`begin_progress_write`](crate::Replicator::begin_progress_write).
+    SaveProgress {
+        /// The chapter.
+        chapter: Chapter,
+        /// Whether to sync the file.
+        is_durable: bool,
+    },
     /// Append records from another node to a replica. Records that are missing before the first one
     /// are finished. Answer with [`Input::Written`].
     Write {

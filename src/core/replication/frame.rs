@@ -131,6 +131,9 @@ pub(crate) enum Payload<'a> {
     ForgetAfter(Vec<(NodeId, u64, Duration)>),
     /// Which absent nodes are no longer needed. Only for nodes with the same revision.
     Rebuilds(RebuildReport),
+    /// In place of `Leases` for nodes with [`JOBS_REVISION`]: each state with the
+    /// timestamp of its message.
+    TimedLeases { channel: &'a str, leases: Vec<(WireLease, Option<i64>)> },
 }
 
 /// The content of a [`Payload::Rebuilds`].
@@ -212,7 +215,11 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = FORGET_AFTER_REVISION;
+pub(crate) const REVISION: u32 = JOBS_REVISION;
+
+/// The first revision in which a lease has the timestamp of its message, and a failover gets the
+/// attempts of all replicas.
+pub(crate) const JOBS_REVISION: u32 = 12;
 
 /// The first revision in which each node has its own `forget_after`, and reports its rebuilds.
 pub(crate) const FORGET_AFTER_REVISION: u32 = 11;

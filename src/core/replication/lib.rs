@@ -43,7 +43,7 @@
 //! | `saves` | when states are saved, and what is done in the background |
 //! | `receive`, `send` | handling and sending frames |
 //! | `replicate` | sending records to other nodes |
-//! | `attempts` | sending the attempts and delays of unfinished messages |
+//! | `attempts` | sending and storing the attempts and delays of unfinished messages |
 //! | `failover` | which node is the primary of a chapter |
 //! | `primary` | which nodes have replicas of it, and when it is forgotten |
 //! | `handover` | making another node the primary, once consumers have answered |

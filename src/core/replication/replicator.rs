@@ -591,6 +591,7 @@ impl Replicator {
                     self.acknowledge(now, chapter); // other replicas may be better by now
                 }
                 self.reconcile(now, chapter);
+                self.save_attempts(now, chapter);
             }
             self.save_progress(now);
             self.review_placement(now);

@@ -3,6 +3,7 @@
 //! ```text
 //! <data>/chapters/<topic>.topic/<node>-<epoch>-<number>/00000000000000000000.seg   its log
 //!                                                       chapter.state   its state
+//!                                                       progress        its attempts
 //! ```
 //! Chapters are not in the topics' own folders, because most nodes with a replica do not have the
 //! topic. A deleted topic is remembered here until all nodes with replicas know of the deletion.

@@ -29,6 +29,7 @@
 //! | `log_id` | [`LogId`], [`ChapterName`]: the logs of one topic |
 //! | `saved`, `codec` | [`Frame`], [`Found`]: the state of a topic and its channels |
 //! | `journal` | [`Journal`]: the file with that state |
+//! | `progress_file` | [`ProgressWrite`], [`FoundProgress`]: the attempts in a chapter |
 //! | `format_1` | the files with that state in format 1 |
 //! | `disk`, `files`, `memory_disk` | [`Disk`], and its two implementations |
 //! | `device` | [`sync_all`]: syncs of open files, also where macOS refuses its usual way |
@@ -87,6 +88,7 @@ mod message;
 mod open_files;
 mod own_files;
 mod preallocation;
+mod progress_file;
 mod ranges;
 mod reader;
 mod record;
@@ -136,6 +138,7 @@ pub use log_id::{ChapterName, LogId};
 pub use memory_disk::{MemoryDisk, MemoryHandle};
 pub use message::StoredMessage;
 pub use open_files::{OpenFiles, lacks_handles};
+pub use progress_file::{ChannelAttempts, FoundProgress, PROGRESS_FILE, ProgressWrite};
 pub use ranges::Ranges;
 pub use reader::{Finished, Reader, ReplayMark};
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;

@@ -135,6 +135,7 @@ impl Registry {
         self.write_logs();
         self.follow_clock();
         let executor = self.executor();
+        executor.queue_last_progress();
         in_parallel(&executor.chapters_with_bookkeeping(), |it| executor.finish_bookkeeping(it));
         let mut topics = self.all_topics();
         in_parallel(&topics, |topic| topic.storage().save_last());

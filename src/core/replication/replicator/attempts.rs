@@ -1,16 +1,22 @@
 //! Replicates the earlier deliveries of unfinished messages, so that the next primary continues
 //! their attempts and delays.
 //!
-//! Nodes keep them only in memory. Without them, a message has too few attempts or comes before its
-//! time.
+//! Each node stores them in the chapter's file `progress`, in the background and at a clean stop.
+//! Without them, a job has too few attempts and comes before its time. A limit would even drop it,
+//! as one that has never been delivered.
+
+use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_protocol::ChannelName;
-use grapevine_storage::{Attempt, PriorAttempts};
+use grapevine_hooks::mutant;
+use grapevine_protocol::{ChannelName, Moment};
+use grapevine_storage::{Attempt, ChannelAttempts, PriorAttempts, ProgressWrite};
 
 use super::Replicator;
+use super::replica::Role;
 use crate::chapter::Chapter;
-use crate::frame::{FrameError, Payload, WireAttempt};
+use crate::events::Output;
+use crate::frame::{FrameError, JOBS_REVISION, Payload, WireAttempt};
 
 /// Most attempts in one frame. A longer one ends its stream.
 const FRAME_ATTEMPTS_MAX: usize = 1_000;
@@ -38,12 +44,27 @@ impl Replicator {
     pub(super) fn send_all_attempts(&mut self, chapter: &Chapter) {
         let replica = &mut self.replicas[chapter];
         let nodes = replica.take_nodes_without_attempts();
-        if nodes.is_empty() {
-            return;
+        if !nodes.is_empty() {
+            self.send_table(chapter, &nodes);
         }
-        for channel in Vec::from_iter(replica.prior_attempts().keys().cloned()) {
+    }
+
+    /// Sends all attempts to a node that takes a chapter over, before it gets the answer that it
+    /// waits for. It may be a home that has had no replica, or may have been away.
+    pub(super) fn offer_attempts(&mut self, to: NodeId, chapter: &Chapter) {
+        mutant!(FailoverGetsNoAttemptsFromReplicas, return);
+        // Release 0.5.0 would replace its own attempts, although they may be newer.
+        let takes_them = self.streams.get(&to).is_some_and(|it| it.revision >= JOBS_REVISION);
+        let replica = self.replicas.get_mut(chapter).filter(|_| takes_them);
+        if replica.is_some_and(|it| it.begins_offer_of_attempts(to)) {
+            self.send_table(chapter, &[to]);
+        }
+    }
+
+    fn send_table(&mut self, chapter: &Chapter, nodes: &[NodeId]) {
+        for channel in Vec::from_iter(self.replicas[chapter].prior_attempts().keys().cloned()) {
             let all = for_wire(&self.replicas[chapter].prior_attempts()[&channel]);
-            for &node in &nodes {
+            for &node in nodes {
                 self.send_attempts(node, chapter, &channel, &all);
             }
         }
@@ -66,15 +87,69 @@ impl Replicator {
         if prior_attempts.len() > FRAME_ATTEMPTS_MAX {
             return Err(FrameError::TooLong);
         }
-        if let Some(replica) =
-            self.replicas.get_mut(chapter).filter(|replica| !replica.is_primary())
-        {
-            let prior_attempts = prior_attempts
+        let Some(replica) = self.replicas.get_mut(chapter) else { return Ok(()) };
+        let mut prior_attempts = PriorAttempts::from_iter(
+            prior_attempts
                 .into_iter()
-                .map(|WireAttempt { seq, attempts, due }| (seq, Attempt { attempts, due }));
-            replica.join_attempts(&channel, prior_attempts.collect());
+                .map(|WireAttempt { seq, attempts, due }| (seq, Attempt { attempts, due })),
+        );
+        match replica.role() {
+            Role::Secondary => {}
+            // These come from other replicas, which may have been away for longer than this one.
+            Role::Candidate if !replica.is_taking_handover() => {
+                let known = replica.prior_attempts().get(&channel);
+                prior_attempts.retain(|seq, it| it.is_after(known.and_then(|all| all.get(seq))));
+            }
+            // The last primary has sent all attempts before the handover.
+            Role::Candidate | Role::Primary => return Ok(()),
         }
+        replica.join_attempts(&channel, prior_attempts);
         Ok(())
+    }
+}
+
+/// The file of the attempts.
+impl Replicator {
+    /// Takes the attempts that the last process has saved. Call this right after
+    /// [`Input::Found`](crate::Input::Found).
+    pub fn restore_attempts(&mut self, chapter: &Chapter, found: ChannelAttempts) {
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.restore_attempts(found);
+        }
+    }
+
+    /// Has the attempts of a replica saved, if they have changed. Call this in each round.
+    pub(super) fn save_attempts(&mut self, now: Moment, chapter: &Chapter) {
+        // An append costs little, but a sync would compete with those that publishers wait for.
+        let is_durable = self.config.is_fsync;
+        let period = if is_durable { self.config.sync_timeout } else { Duration::ZERO };
+        let replica = self.replicas.get_mut(chapter);
+        if replica.is_some_and(|it| it.progress_file_mut().request_write(now, period)) {
+            self.push_bookkeeping(Output::SaveProgress { chapter: chapter.clone(), is_durable });
+        }
+    }
+
+    /// What to write for an [`Output::SaveProgress`]. Answer a write with
+    /// [`end_progress_write`](Self::end_progress_write), before the next one of its chapter begins.
+    pub fn begin_progress_write(&mut self, chapter: &Chapter) -> Option<ProgressWrite> {
+        self.replicas.get_mut(chapter)?.begin_progress_write(chapter.name())
+    }
+
+    /// Notes the end of that write. `length` is that of the file, or `None` after an error.
+    pub fn end_progress_write(&mut self, chapter: &Chapter, length: Option<u64>, is_synced: bool) {
+        // The replica may have been removed meanwhile, and a new one has no file yet.
+        let replica = self.replicas.get_mut(chapter).filter(|it| it.state_file().is_on_disk());
+        let Some(replica) = replica else { return };
+        replica.progress_file_mut().end_write(length, is_synced);
+        if length.is_none() {
+            self.active.insert(chapter);
+        }
+    }
+
+    /// The chapters whose attempts a power failure could take.
+    pub fn chapters_with_unsynced_progress(&self) -> Vec<Chapter> {
+        let unsynced = self.replicas.iter().filter(|(_, it)| it.progress_file().needs_sync());
+        unsynced.map(|(chapter, _)| chapter.clone()).collect()
     }
 }
 

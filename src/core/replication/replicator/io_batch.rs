@@ -26,6 +26,7 @@ impl Output {
         matches!(
             self,
             Self::Save { .. }
+                | Self::SaveProgress { .. }
                 | Self::Write { .. }
                 | Self::Free { .. }
                 | Self::Fetch { .. }
@@ -45,6 +46,7 @@ impl Output {
         match self {
             Self::Read { chapter, .. }
             | Self::Save { chapter, .. }
+            | Self::SaveProgress { chapter, .. }
             | Self::Write { chapter, .. }
             | Self::Free { chapter, .. }
             | Self::StartDelivery { chapter, .. }

@@ -13,7 +13,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use super::Replicator;
 use super::home::about;
 use crate::events::Output;
-use crate::frame::{FrameError, Payload};
+use crate::frame::{FrameError, JOBS_REVISION, Payload};
 
 /// Most leases in one frame. A longer one ends its stream.
 const FRAME_LEASES_MAX: usize = 500;
@@ -96,9 +96,15 @@ impl Replicator {
         if !self.is_connected(to) {
             return;
         }
+        let takes_timestamps = self.streams[&to].revision >= JOBS_REVISION;
         for some in leases.chunks(FRAME_LEASES_MAX) {
-            let leases = some.iter().map(|lease| lease.encode(now)).collect();
-            self.send(to, &about(topic), Payload::Leases { channel, leases });
+            let states = some.iter().map(|lease| (lease.encode(now), lease.timestamp()));
+            let payload = if takes_timestamps {
+                Payload::TimedLeases { channel, leases: states.collect() }
+            } else {
+                Payload::Leases { channel, leases: states.map(|(state, _)| state).collect() }
+            };
+            self.send(to, &about(topic), payload);
         }
     }
 
@@ -107,13 +113,15 @@ impl Replicator {
         now: Moment,
         topic: &TopicName,
         channel: &str,
-        leases: Vec<WireLease>,
+        leases: Vec<(WireLease, Option<i64>)>,
     ) -> Result<(), FrameError> {
         let channel = ChannelName::new(channel).map_err(|_| FrameError::Name)?;
         if leases.len() > FRAME_LEASES_MAX {
             return Err(FrameError::TooLong);
         }
-        let leases = leases.into_iter().map(|numbers| JobLease::decode(numbers, now));
+        let leases = leases.into_iter().map(|(numbers, timestamp)| {
+            Some(JobLease::decode(numbers, now)?.with_timestamp(timestamp))
+        });
         let leases: Option<Vec<_>> = leases.collect();
         self.merge_leases(topic, &channel, &leases.ok_or(FrameError::TooLong)?);
         Ok(())

@@ -212,6 +212,7 @@ impl Replicator {
             | Payload::DedupIds { .. }
             | Payload::Retries { .. }
             | Payload::Leases { .. }
+            | Payload::TimedLeases { .. }
             | Payload::HasRetained(_)
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
@@ -291,6 +292,10 @@ impl Replicator {
                 self.outputs.push_back(Output::AddRetries { topic, retries });
             }
             Payload::Leases { channel, leases } => {
+                let leases = leases.into_iter().map(|lease| (lease, None)).collect();
+                self.receive_leases(now, &topic, channel, leases)?
+            }
+            Payload::TimedLeases { channel, leases } => {
                 self.receive_leases(now, &topic, channel, leases)?
             }
             Payload::HasRetained(has_any) => self.receive_has_retained(from, topic, has_any),
@@ -475,7 +480,10 @@ impl Replicator {
         replica.note_status(now, sender, status);
         self.sync_if_finished(now, chapter);
         match kind {
-            StatusKind::Ask => self.send_status(now, from, chapter, StatusKind::Answer),
+            StatusKind::Ask => {
+                self.offer_attempts(from, chapter);
+                self.send_status(now, from, chapter, StatusKind::Answer)
+            }
             StatusKind::Update | StatusKind::Answer | StatusKind::Drop | StatusKind::Keep => {
                 self.replicate(now, chapter, from)
             }
@@ -582,6 +590,10 @@ impl Replicator {
         self.replicas[chapter].note_stored(now, sender, end);
         self.acknowledge(now, chapter);
         self.replicate(now, chapter, sender.from);
+        // If both nodes stop before the next round, the new replica would lack the attempts.
+        if self.replicas.get(chapter).is_some_and(|it| it.is_primary()) {
+            self.send_all_attempts(chapter);
+        }
         self.act_on_answers(now, chapter);
     }
 }

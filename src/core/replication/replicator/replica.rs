@@ -12,7 +12,7 @@
 //! | `ask_timer` | when to ask them again |
 //! | `divergence` | what is needed to notice that two replicas have diverged |
 //! | `hole` | the repair of a log that ends before a hole |
-//! | `attempts` | earlier deliveries of unfinished messages |
+//! | `attempts`, `progress_file` | earlier deliveries of unfinished messages, and their file |
 //! | `state_file` | which version of the state is saved |
 //!
 //! A node reports a finished mark: the end up to which it needs no records. That is the end of the
@@ -23,6 +23,7 @@ mod attempts;
 mod divergence;
 mod hole;
 mod peers;
+mod progress_file;
 mod role;
 mod state_file;
 mod writing;
@@ -42,6 +43,7 @@ use self::hole::Hole;
 pub(crate) use self::hole::{RETRY_AFTER, SalvageKind};
 pub(crate) use self::peers::FinishedMark;
 use self::peers::Peer;
+use self::progress_file::ProgressFile;
 pub use self::role::Role;
 use self::role::RoleState;
 pub(crate) use self::state_file::SavePurpose;
@@ -68,6 +70,9 @@ pub(crate) struct Replica {
     assumed: Vec<Reader>,
     /// Earlier deliveries of unfinished messages, as far as this node knows.
     prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
+    progress_file: ProgressFile,
+    /// The last term to whose primary this replica has sent them.
+    offered_in: Option<Term>,
 
     /// The end of the log, and its end after the writes in progress.
     end: Position,
@@ -133,6 +138,8 @@ impl Replica {
             progress_saved: now,
             assumed: Vec::new(),
             prior_attempts: BTreeMap::new(),
+            progress_file: ProgressFile::default(),
+            offered_in: None,
             end,
             next: end,
             written_at: now,
@@ -175,6 +182,7 @@ impl Replica {
         Self {
             role: RoleState::primary(now),
             divergence: DivergenceCheck::of_writer(),
+            progress_file: ProgressFile::lacking(&prior_attempts),
             prior_attempts,
             was_found_on_disk: false,
             ..Self::found(now, state, end)
@@ -499,6 +507,7 @@ impl Replica {
     pub(crate) fn is_settled(&self, now: Moment) -> bool {
         let is_stored = self.state_file.has(self.version)
             && self.state_file.is_on_disk()
+            && !self.progress_file.has_changes()
             && !self.has_pending_writes()
             && !self.has_hole()
             && self.damage.is_settled(&self.state);

@@ -158,6 +158,15 @@ impl Replicator {
         }
     }
 
+    /// Saves all other progress in the background, at the end of a stop. If the primary stops too
+    /// and starts late, this node would otherwise deliver the finished messages again.
+    pub fn save_at_end_of_stop(&mut self) {
+        let unsaved = self.active_replicas().filter(|(_, it)| it.unsaved_since().is_some());
+        for chapter in Vec::from_iter(unsaved.map(|(chapter, _)| chapter.clone())) {
+            self.save_in_background(&chapter, SavePurpose::Change, false);
+        }
+    }
+
     /// The disk refuses the state of a chapter. Records that rely on the state are not written, and
     /// none are sent.
     pub(super) fn not_saved(&mut self, now: Moment, chapter: &Chapter) {

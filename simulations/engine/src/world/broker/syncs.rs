@@ -117,6 +117,7 @@ impl World<'_> {
     pub(super) fn finish_bookkeeping(&self, b: &mut Brokers, index: usize) {
         self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
+            executor.queue_last_progress();
             for chapter in executor.chapters_with_bookkeeping() {
                 executor.finish_bookkeeping(&chapter);
             }

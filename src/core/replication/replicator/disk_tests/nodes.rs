@@ -418,6 +418,14 @@ impl Nodes {
                 let end = files.append(&chapter, after, span, &bytes).unwrap();
                 self.tell(index, Input::Written { chapter: &chapter, from, end, is_written: true });
             }
+            Output::SaveProgress { chapter, is_durable } => {
+                let disk = files.disk(&chapter).unwrap();
+                let Some(core) = &mut self.nodes[index].core else { return };
+                if let Some(write) = core.begin_progress_write(&chapter) {
+                    write.write_to(&disk, is_durable).unwrap();
+                    core.end_progress_write(&chapter, Some(write.end()), is_durable);
+                }
+            }
             Output::Salvage(job) => {
                 let salvaged = job.run(files);
                 self.tell(index, Input::Salvaged { chapter: job.chapter(), salvaged });

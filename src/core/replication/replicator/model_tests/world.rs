@@ -242,6 +242,7 @@ impl World {
             | Output::HangUp(_)
             | Output::SettingChanged(_)
             | Output::LeasesChanged { .. }
+            | Output::SaveProgress { .. }
             | Output::Salvage(_) => Ok(()),
         }
     }

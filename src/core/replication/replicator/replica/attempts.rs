@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_gossip::NodeId;
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Finished, PriorAttempts, Ranges};
+use grapevine_storage::{
+    ChannelAttempts, ChapterName, Finished, PriorAttempts, ProgressWrite, Ranges,
+};
 
 use super::Replica;
+use super::progress_file::ProgressFile;
 
 impl Replica {
     pub(crate) const fn prior_attempts(&self) -> &BTreeMap<ChannelName, PriorAttempts> {
@@ -33,7 +37,52 @@ impl Replica {
             }
             is_new
         });
+        self.progress_file.note_changes(channel, prior_attempts.keys().copied());
         prior_attempts
+    }
+
+    /// Takes the attempts that were found in the file, without those of finished messages.
+    pub(crate) fn restore_attempts(&mut self, found: ChannelAttempts) {
+        debug_assert!(self.prior_attempts.is_empty(), "the file is older than any frame");
+        let mut has_outdated = false;
+        for (channel, mut attempts) in found {
+            let readers = readers_of(&self.state.channels, &channel);
+            let count = attempts.len();
+            attempts.retain(|&seq, _| !is_finished(&readers, seq));
+            has_outdated |= attempts.len() < count;
+            self.prior_attempts.insert(channel, attempts);
+        }
+        // After another restart, a replay of such a message would get its old attempts.
+        if has_outdated {
+            self.progress_file.note_outdated();
+        }
+    }
+
+    /// Returns whether `node` has begun the present term and needs this replica's attempts. That is
+    /// so once in a term.
+    pub(crate) fn begins_offer_of_attempts(&mut self, node: NodeId) -> bool {
+        let term = self.term();
+        let is_due = term.primary == node && term.number > 0 && self.offered_in != Some(term);
+        if is_due {
+            self.offered_in = Some(term);
+        }
+        is_due
+    }
+
+    pub(crate) const fn progress_file(&self) -> &ProgressFile {
+        &self.progress_file
+    }
+
+    pub(crate) const fn progress_file_mut(&mut self) -> &mut ProgressFile {
+        &mut self.progress_file
+    }
+
+    /// The write that brings the file of the attempts up to date, if one is needed and possible.
+    pub(crate) fn begin_progress_write(&mut self, chapter: ChapterName) -> Option<ProgressWrite> {
+        self.progress_file.end_request();
+        // Until its state is saved, the folder may be missing, or be that of an earlier replica.
+        let is_due = self.state_file.is_on_disk() && self.progress_file.needs_sync();
+        is_due.then(|| self.progress_file.begin_write(chapter, &self.prior_attempts))
     }
 
     /// Forgets the attempts of messages that are finished.
@@ -41,10 +90,8 @@ impl Replica {
         for (channel, known) in self.prior_attempts.iter_mut().filter(|(_, it)| !it.is_empty()) {
             let readers = readers_of(&self.state.channels, channel);
             for (from, until) in readers_of(finished, channel).into_iter().flat_map(Ranges::iter) {
-                for _forgotten in
-                    known.extract_if(from..until, |&seq, _| is_finished(&readers, seq))
-                {
-                }
+                let gone = known.extract_if(from..until, |&seq, _| is_finished(&readers, seq));
+                self.progress_file.note_changes(channel, gone.map(|(seq, _)| seq));
             }
         }
     }

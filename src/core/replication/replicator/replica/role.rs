@@ -40,8 +40,8 @@ pub(super) struct RoleState {
     vacant_term: Option<Term>,
     /// Since when this node, the writer, wants to be the primary again.
     failback_since: Option<Moment>,
-    /// Whether a running primary has handed the chapter over to this process.
-    was_handed_over: bool,
+    /// The last term in which a running primary has handed the chapter over to this process.
+    handed_over_in: Option<Term>,
     /// Whether another node has told this process of a channel or a replay.
     has_new_readers: bool,
     /// The earliest time to start the delivery after a failure.
@@ -90,7 +90,7 @@ impl RoleState {
             phase: Phase::Secondary(Secondary::default()),
             vacant_term: None,
             failback_since: None,
-            was_handed_over: false,
+            handed_over_in: None,
             has_new_readers: false,
             retry_delivery_at: now,
         }
@@ -190,7 +190,12 @@ impl Replica {
 
     /// Whether a running primary has ever handed the chapter over to this process.
     pub(crate) const fn was_handed_over(&self) -> bool {
-        self.role.was_handed_over
+        self.role.handed_over_in.is_some()
+    }
+
+    /// Whether the present term has begun with such a handover.
+    pub(crate) fn is_taking_handover(&self) -> bool {
+        self.role.handed_over_in == Some(self.term())
     }
 
     /// Whether another node has listed a channel or begun a replay that this one's files lack.
@@ -205,7 +210,7 @@ impl Replica {
     }
 
     pub(crate) const fn note_handed_over(&mut self) {
-        self.role.was_handed_over = true;
+        self.role.handed_over_in = Some(self.term());
     }
 }
 
