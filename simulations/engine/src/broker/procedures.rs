@@ -1,6 +1,7 @@
 //! The manual's procedures as lists of steps, and how far an operator has got with them.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 
@@ -25,6 +26,12 @@ pub(crate) enum Procedure {
     RollingRestart(Vec<usize>),
     /// A rolling restart by a supervisor that does not wait for a clean stop.
     RollingKill(Vec<usize>),
+    /// All nodes stop together. The `late` one starts so much after the others.
+    FullRestart {
+        nodes: Vec<usize>,
+        late: usize,
+        by: Duration,
+    },
     RaiseFactor,
     /// The node drains for maintenance, and then stays.
     DrainAndUndo(usize),
@@ -39,11 +46,19 @@ pub(crate) enum Step {
     Kill(usize),
     AwaitEnd(usize),
     Start(usize),
-    Wipe { node: usize, keeps_address: bool },
+    Wipe {
+        node: usize,
+        keeps_address: bool,
+    },
     Vanish(usize),
     Forget(usize),
     RaiseFactor,
     AwaitReplicas,
+    Wait(Duration),
+    /// Tells the rules that all nodes are about to stop, or that all run again.
+    NoteOutage {
+        begins: bool,
+    },
 }
 
 impl Step {
@@ -58,7 +73,9 @@ impl Step {
             | Self::Wipe { node, .. }
             | Self::Vanish(node)
             | Self::Forget(node) => Some(node),
-            Self::RaiseFactor | Self::AwaitReplicas => None,
+            Self::RaiseFactor | Self::AwaitReplicas | Self::Wait(_) | Self::NoteOutage { .. } => {
+                None
+            }
         }
     }
 }
@@ -70,9 +87,12 @@ impl Procedure {
         members: &[usize],
         spare: Option<usize>,
         factor: usize,
+        late_start_max: Duration,
     ) -> Self {
         let node = members[draw.pick(0, members.len())];
         let mut possible = vec![Self::RollingRestart(members.repeat(2))];
+        let by = late_start_max.mul_f64(draw.unit(3));
+        possible.push(Self::FullRestart { nodes: members.to_vec(), late: node, by });
         possible.extend(spare.map(|new| Self::Replace { old: node, new }));
         if members.len() > factor {
             possible.push(Self::DrainAndUndo(node));
@@ -109,6 +129,15 @@ impl Procedure {
             Self::RollingKill(nodes) => {
                 let restart = |node| [Step::Kill(node), Start(node), AwaitReplicas];
                 nodes.into_iter().flat_map(restart).collect()
+            }
+            Self::FullRestart { nodes, late, by } => {
+                let mut steps = vec![AwaitReplicas, Step::NoteOutage { begins: true }];
+                steps.extend(nodes.iter().copied().map(Stop));
+                steps.extend(nodes.iter().copied().map(AwaitEnd));
+                steps.extend(nodes.into_iter().filter(|node| *node != late).map(Start));
+                steps.extend([Step::Wait(by), Start(late), Step::NoteOutage { begins: false }]);
+                steps.push(AwaitReplicas);
+                steps
             }
             Self::DrainAndUndo(node) => vec![Drain(node), Step::UndoDrain(node), AwaitReplicas],
             Self::RaiseFactor => vec![Step::RaiseFactor, AwaitReplicas],

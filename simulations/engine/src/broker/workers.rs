@@ -4,6 +4,7 @@
 //! node, so a node that forgets something cannot make the ledger forget it too. All times are ns of
 //! the run.
 
+mod faults;
 mod requests;
 mod running;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use grapevine_broker::{DeadLetter, DeadReason, Overflow, Rules};
 
+use self::faults::Faults;
 pub(crate) use self::requests::Effect;
 use self::requests::Requests;
 pub(crate) use self::running::{READY_WAIT_MAX, RunningJob, Worker};
@@ -48,6 +50,17 @@ struct Job {
     /// Whether a worker has done it, or it is a dead letter.
     has_ended: bool,
     returned_at: Option<u64>,
+    /// When nodes have accepted its REQs, each with the id of the message.
+    requeues: Vec<(u64, u64)>,
+    /// When it was delivered, answered, retried or cancelled.
+    events: Vec<u64>,
+}
+
+impl Job {
+    /// Whether a fault may have lost what happened to this job, or have left a second copy of it.
+    fn is_touched_by(&self, faults: &Faults) -> bool {
+        self.events.iter().any(|at| faults.touch(*at))
+    }
 }
 
 /// The deliveries of a job under one id.
@@ -88,7 +101,7 @@ pub(crate) struct WorkerLedger {
     running: Vec<RunningJob>,
     letters: Vec<DeadLetter>,
     requests: Requests,
-    has_had_fault: bool,
+    faults: Faults,
     /// The times in which a request may not have reached all nodes.
     partitions: Vec<Range<u64>>,
 }
@@ -103,7 +116,7 @@ impl WorkerLedger {
             running: Vec::new(),
             letters: Vec::new(),
             requests: Requests::default(),
-            has_had_fault: false,
+            faults: Faults::default(),
             partitions: Vec::new(),
         }
     }
@@ -125,9 +138,15 @@ impl WorkerLedger {
         self.requests.add(now, channel, effect);
     }
 
-    /// Notes a crash or a partition. It may repeat jobs, and take back their last attempts.
-    pub(crate) const fn note_fault(&mut self) {
-        self.has_had_fault = true;
+    /// Notes a crash or a partition, which `lasts` so long. It may repeat the jobs of that time, and
+    /// take back their last attempts.
+    pub(crate) fn note_fault(&mut self, now: u64, lasts: Option<Duration>) {
+        self.faults.add(now, lasts);
+    }
+
+    /// Notes that all nodes begin to stop, or with `false` that they run again.
+    pub(crate) fn note_outage(&mut self, now: u64, begins: bool) {
+        if begins { self.faults.begin_outage(now) } else { self.faults.end_outage(now) }
     }
 
     pub(crate) fn note_partition(&mut self, now: u64, lasts: Duration) {
@@ -148,6 +167,8 @@ impl WorkerLedger {
         // A replay delivers each copy of a job, and a returned dead letter is a copy in the log.
         let is_replayed =
             self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
+        let is_touched = job.is_touched_by(&self.faults);
+        job.events.push(now);
         let first = History { began_in_replay: is_replayed, ..History::default() };
         let history = job.histories.entry(id).or_insert(first);
         history.last = Run { began_at: now, attempts };
@@ -161,7 +182,7 @@ impl WorkerLedger {
         if now + SKEW_NS_MAX < due && job.returned_at.is_none() {
             return broken(NOT_EARLY, early(due));
         }
-        if self.has_had_fault {
+        if is_touched {
             return Ok(());
         }
 
@@ -200,6 +221,7 @@ impl WorkerLedger {
     pub(crate) fn answered(&mut self, job: (u64, u32), id: u64, answer: Answer, now: u64) {
         let Some(job) = self.jobs.get_mut(&job) else { return };
         let Some(history) = job.histories.get_mut(&id) else { return };
+        job.events.push(now);
         match answer {
             Answer::Finish => {
                 history.is_finished = true;
@@ -214,23 +236,26 @@ impl WorkerLedger {
                 };
                 let wait = self.policies.iter().map(wait).min().unwrap_or(delay);
                 history.requeue = Some(Requeue { of: history.last, due: now + nanos(wait) });
+                job.requeues.push((now, id));
             }
             Answer::Touch | Answer::Unseen => {}
         }
     }
 
     /// Notes that an operator has ended the wait after a failure.
-    pub(crate) fn retried(&mut self, job: (u64, u32), id: u64) {
-        let history = self.jobs.get_mut(&job).and_then(|job| job.histories.get_mut(&id));
-        if let Some(requeue) = history.and_then(|history| history.requeue.as_mut()) {
+    pub(crate) fn retried(&mut self, job: (u64, u32), id: u64, now: u64) {
+        let Some(job) = self.jobs.get_mut(&job) else { return };
+        job.events.push(now);
+        if let Some(requeue) = job.histories.get_mut(&id).and_then(|it| it.requeue.as_mut()) {
             requeue.due = 0;
         }
     }
 
     /// Notes that a node has cancelled a job. W5 holds if it has called its answer complete.
-    pub(crate) fn cancelled(&mut self, job: (u64, u32), id: u64, is_complete: bool) {
+    pub(crate) fn cancelled(&mut self, job: (u64, u32), id: u64, is_complete: bool, now: u64) {
         let job = self.jobs.entry(job).or_default();
         job.has_ended = true;
+        job.events.push(now);
         job.histories.entry(id).or_default().is_finished |= is_complete;
     }
 
@@ -253,7 +278,10 @@ impl WorkerLedger {
         let mut limits = self.policies.iter().filter_map(|rules| rules.max_attempts);
         let is_used_up = limits.any(|max| letter.attempts >= max);
         // A lower limit also ends the jobs whose earlier attempts were only interrupted.
-        let may_have_failed = history.has_failed || self.has_had_fault || self.policies.len() > 1;
+        // A crash ends the delivery that is under way, however long ago that has begun.
+        let is_touched = job.is_touched_by(&self.faults)
+            || self.faults.touch_any(history.last.began_at, u64::MAX);
+        let may_have_failed = history.has_failed || is_touched || self.policies.len() > 1;
         if is_used_up && may_have_failed {
             return Ok(());
         }
@@ -317,13 +345,11 @@ impl WorkerLedger {
         };
         // Without retention, a replay ends when its messages move.
         let keeps_replays = self.policies.iter().all(|rules| rules.retention.is_some());
-        let is_remembered = |history: &History| {
-            !self.has_had_fault
-                && history.requeue.is_some()
-                && (keeps_replays || !history.began_in_replay)
+        let is_remembered = |(at, id): &(u64, u64)| {
+            !self.faults.touch(*at) && (keeps_replays || !job.histories[id].began_in_replay)
         };
         self.policies.iter().any(drops)
             && job.returned_at.is_none()
-            && !job.histories.values().any(is_remembered)
+            && !job.requeues.iter().any(is_remembered)
     }
 }

@@ -32,7 +32,11 @@ impl World<'_> {
             if let Some(workers) = &mut brokers.workers
                 && !matches!(timed.fault, Fault::Start { .. })
             {
-                workers.note_fault();
+                let lasts = match timed.fault {
+                    Fault::Crash { restart, .. } => restart,
+                    _ => timed.lasts,
+                };
+                workers.note_fault(self.now, lasts);
                 if let (Fault::Partition { .. }, Some(lasts)) = (&timed.fault, timed.lasts) {
                     workers.note_partition(self.now, lasts);
                 }

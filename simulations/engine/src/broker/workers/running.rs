@@ -1,4 +1,4 @@
-//! The rules W6 to W8, about the jobs that workers are running. They hold until the first fault.
+//! The rules W6 to W8, about the jobs that workers are running. A fault excuses those of its time.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl WorkerLedger {
     fn forget_lost_jobs(&mut self, now: u64) {
         self.running.retain(|job| {
             job.is_in_time(now)
-                && !self.has_had_fault
+                && !self.faults.touch_any(job.began_at, now)
                 && !self.requests.may_interrupt(job.channel, job.began_at)
         });
     }
@@ -80,7 +80,10 @@ impl WorkerLedger {
         let published = self.messages[&number];
         let is_replayed =
             self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
-        if let Some(other) = others.iter().find(|it| it.is(channel, id) && !is_replayed) {
+        let is_touched = |job: &Job| job.is_touched_by(&self.faults);
+        let may_have_copy =
+            is_replayed || self.jobs.get(&(number, channel)).is_some_and(is_touched);
+        if let Some(other) = others.iter().find(|it| it.is(channel, id) && !may_have_copy) {
             return broken(KEEPS_JOB, format!("runs-at={}", other.worker.0));
         }
         // With `scope = "node"` each node counts for itself, and a new policy spares running jobs.
@@ -129,7 +132,7 @@ impl WorkerLedger {
         let Some(long) = self.running.iter().find(is_long) else { return Ok(()) };
         let relates_jobs =
             |rules: &Rules| rules.in_order.is_some() || rules.max_in_flight.is_some();
-        if self.has_had_fault
+        if self.faults.touch_any(since, now)
             || self.policies.iter().any(relates_jobs)
             || self.may_expire(&Job::default())
             || self.requests.may_pause(channel, since)

@@ -29,6 +29,9 @@ const STEP_MAX: Duration = Duration::from_secs(45);
 /// Time in which the nodes notice that a machine is gone.
 const NOTICED_WITHIN: Duration = Duration::from_secs(15);
 
+/// The longest time by which one node starts after the others, when all were stopped.
+const LATE_START_MAX: Duration = Duration::from_secs(30);
+
 /// With `everything` and a short `forget_after`: the share of the procedures that kill a machine.
 const KILL_SHARE: f64 = 0.5;
 
@@ -85,7 +88,9 @@ impl World<'_> {
             if may_lose_machine && draw.chance(2, KILL_SHARE) {
                 return Some(Procedure::ReplaceByKill(node));
             }
-            return Some(Procedure::without_loss(draw, &members, spare, factor));
+            // A node that returns after its `forget_after` may deliver finished jobs again.
+            let late_start_max = LATE_START_MAX.min(b.plan.forget_after_at(0) / 4);
+            return Some(Procedure::without_loss(draw, &members, spare, factor, late_start_max));
         }
         let mut possible = Vec::new();
         if factor < members.len().min(3) {
@@ -107,12 +112,21 @@ impl World<'_> {
 
     /// Returns whether the step has ended.
     fn take_step(&mut self, step: Step) -> Result<bool> {
+        let now = self.now;
         let index = step.node().unwrap_or(0);
         match step {
             Step::Drain(_) => return self.drain_for_removal(index),
             Step::UndoDrain(_) => self.with_brokers(|world, b| world.end_drain(b, index))?,
             Step::AwaitReplicas => return self.await_replicas(),
             Step::AwaitEnd(_) => return Ok(self.nodes[index].cluster.is_none()),
+            Step::Wait(time) => {
+                return Ok(now >= self.operated().operator.step_began() + nanos(time));
+            }
+            Step::NoteOutage { begins } => {
+                if let Some(workers) = &mut self.operated().workers {
+                    workers.note_outage(now, begins);
+                }
+            }
             Step::Forget(_) => return self.forget_everywhere(index),
             Step::Stop(_) => self.leave(index, true)?,
             Step::Kill(_) => self.crash(index, DiskFate::Keep, false),
@@ -170,8 +184,9 @@ impl World<'_> {
 
     /// The machine is lost with its disk, its name and its address.
     fn vanish(&mut self, index: usize) {
+        let now = self.now;
         if let Some(workers) = &mut self.operated().workers {
-            workers.note_fault();
+            workers.note_fault(now, Some(Duration::ZERO));
         }
         self.destroy_machine(index);
     }

@@ -250,9 +250,9 @@ impl World<'_> {
             for seen in before.into_iter().flatten().filter(|it| changed.contains(&it.id)) {
                 let Some(job) = number(&seen.body).zip(Some(channel)) else { continue };
                 match action {
-                    JobAction::Retry => workers.retried(job, seen.id),
+                    JobAction::Retry => workers.retried(job, seen.id, self.now),
                     JobAction::Cancel => {
-                        workers.cancelled(job, seen.id, is_complete == Some(true));
+                        workers.cancelled(job, seen.id, is_complete == Some(true), self.now);
                         b.home_ledger.finished(job.0, channel);
                         b.replica_ledger.finished(node, job.0, channel);
                         b.observer.finished(job.0, channel, self.now);

@@ -1,0 +1,52 @@
+//! The times that crashes, partitions and outages have touched. All times are ns of the run.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::world::nanos;
+
+/// A fault may take the answers of this time before it, which were not stored or replicated yet.
+const UNSAVED_TIME: Duration = Duration::from_secs(3);
+
+/// The time in which an answer reaches the replicas.
+const REPLICATION_TIME: Duration = Duration::from_millis(300);
+
+/// The time after the end of a fault in which the nodes find each other, and agree on primaries.
+const RECOVERY_TIME: Duration = Duration::from_secs(12);
+
+/// The times in which the rules excuse what happens to a job.
+#[derive(Debug, Default)]
+pub(super) struct Faults {
+    times: Vec<Range<u64>>,
+    outage_since: Option<u64>,
+}
+
+impl Faults {
+    /// Notes a fault that begins `now`. `None`: it has no end.
+    pub(super) fn add(&mut self, now: u64, lasts: Option<Duration>) {
+        let end = lasts.map_or(u64::MAX, |lasts| now + nanos(lasts + RECOVERY_TIME));
+        self.times.push(now.saturating_sub(nanos(UNSAVED_TIME))..end);
+    }
+
+    /// Notes that all nodes begin to stop. Only the last of them learns of the last answers, and it
+    /// may start after the others have taken its jobs over.
+    pub(super) const fn begin_outage(&mut self, now: u64) {
+        self.outage_since = Some(now.saturating_sub(REPLICATION_TIME.as_nanos() as u64));
+    }
+
+    /// Notes that all nodes run again.
+    pub(super) fn end_outage(&mut self, now: u64) {
+        self.times.extend(self.outage_since.take().map(|since| since..now + nanos(RECOVERY_TIME)));
+    }
+
+    /// Whether the nodes may have lost or contradicted what a worker said at this time.
+    pub(super) fn touch(&self, at: u64) -> bool {
+        self.touch_any(at, at)
+    }
+
+    /// The same for any time from `from` to `to`.
+    pub(super) fn touch_any(&self, from: u64, to: u64) -> bool {
+        self.outage_since.is_some_and(|since| since <= to)
+            || self.times.iter().any(|fault| fault.start <= to && from < fault.end)
+    }
+}
