@@ -26,15 +26,13 @@ impl<H: Host> Executor<'_, H> {
         let host = self.host();
         let Some(write) = host.replicator().begin_progress_write(chapter) else { return };
         let written = host.chapter_disk(chapter).and_then(|it| write.write_to(&it, is_durable));
-        if let Err(error) = &written {
-            host.report_write(&chapter.topic, Some(error));
-        }
+        host.report_write(&chapter.topic, written.as_ref().err());
         let length = written.ok().map(|()| write.end());
         host.replicator().end_progress_write(chapter, length, is_durable);
     }
 
-    /// Queues the last saves of a process that ends. Call this when its consumers are gone, and then
-    /// [finish](Self::finish_bookkeeping) all bookkeeping.
+    /// Queues the last saves of a process that ends. Call this when its consumers are gone, and
+    /// then [finish](Self::finish_bookkeeping) all bookkeeping.
     pub fn queue_last_progress(self) {
         // The deliveries that the stop has taken back must not count as attempts.
         for topic in self.places().topics() {

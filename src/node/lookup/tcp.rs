@@ -234,7 +234,7 @@ impl Peer {
                 else {
                     self.handle.write(|own| own.producer_seen(*id));
                     if self.handle.write(|own| own.should_register_again(*id)) {
-                        info!(producer = %self.remote, "below the limit again; producer must reconnect");
+                        info!(producer = %self.remote, "below the limit; producer must reconnect");
                         return Err(End::Closed);
                     }
                     return Ok(());

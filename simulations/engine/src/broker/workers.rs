@@ -138,8 +138,8 @@ impl WorkerLedger {
         self.requests.add(now, channel, effect);
     }
 
-    /// Notes a crash or a partition, which `lasts` so long. It may repeat the jobs of that time, and
-    /// take back their last attempts.
+    /// Notes a crash or a partition, which `lasts` so long. It may repeat the jobs of that time,
+    /// and take back their last attempts.
     pub(crate) fn note_fault(&mut self, now: u64, lasts: Option<Duration>) {
         self.faults.add(now, lasts);
     }

@@ -195,9 +195,8 @@ impl Replicator {
                 let run = stream.run.take().filter(|run| run.chapter == chapter);
                 self.receive_piece(now, sender, run.ok_or(FrameError::OutOfSequence)?, bytes)?;
             }
-            Payload::Status { kind, end, finished_mark } => {
-                let finished = decode_finished_mark(finished_mark);
-                let status = Status { kind, end: end.into(), finished };
+            Payload::Status { kind, end, finished_mark: mark } => {
+                let status = Status { kind, end: end.into(), finished: decode_finished_mark(mark) };
                 self.receive_status(now, sender, &chapter, updates, status);
             }
             Payload::NoReplica => self.receive_no_replica(now, sender, &chapter),
