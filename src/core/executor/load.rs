@@ -17,7 +17,7 @@ use crate::host::DiskOf;
 use crate::places::Place;
 use crate::{Executor, Host, HostedTopic as _};
 
-/// Time between two calls of [`Executor::note_alive`].
+/// The longest time between two calls of [`Executor::note_alive`].
 pub const ALIVE_PERIOD: Duration = Duration::from_secs(60);
 
 const NS_PER_SECOND: i64 = 1_000_000_000;
@@ -216,6 +216,14 @@ impl<H: Host> Executor<'_, H> {
         let last = last.and_then(|file| String::from_utf8(file).ok()?.trim().parse::<i64>().ok());
         let away = last.map_or(0, |last| self.host().now().wall / NS_PER_SECOND - last);
         Ok(Duration::from_secs(u64::try_from(away).unwrap_or(0)))
+    }
+
+    /// The time between two calls of [`note_alive`](Self::note_alive), in whole seconds. The next
+    /// start counts its absence from the last one, and must not take a mere restart for longer than
+    /// `-forget-after`.
+    pub fn alive_period(self) -> Duration {
+        let seconds = self.state().config().forget_after.as_secs() / 8;
+        Duration::from_secs(seconds.max(1)).min(ALIVE_PERIOD)
     }
 
     /// Writes the present time to a file, in Unix seconds, for the next start.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_executor::{ALIVE_PERIOD, Executor, MEMBERS_PERIOD, SCRUB_PERIOD};
+use grapevine_executor::{Executor, MEMBERS_PERIOD, SCRUB_PERIOD};
 use grapevine_net::task;
 use tracing::error;
 
@@ -12,10 +12,7 @@ use crate::registry::Registry;
 /// Does the bookkeeping of chapters, scrubs the replicas, saves the cluster's settings, and notes
 /// that this node runs, for ever.
 pub(crate) async fn run(registry: Arc<Registry>) {
-    // The next start counts its absence from the last note, and must not take a mere restart for
-    // longer than `-forget-after`.
-    let alive_period =
-        (registry.replication().forget_after() / 8).clamp(MEMBERS_PERIOD, ALIVE_PERIOD);
+    let alive_period = registry.executor().alive_period();
     tokio::join!(
         super::bookkeeping::run(&registry),
         repeat(&registry, SCRUB_PERIOD, |executor| executor.scrub()),

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use grapevine_broker::Role;
 use grapevine_executor::{
-    ALIVE_PERIOD, DRAIN_PERIOD, EXPORT_PERIOD, Executor, Host as _, MEMBERS_PERIOD, SCRUB_PERIOD,
-    UPDATES_PERIOD,
+    DRAIN_PERIOD, EXPORT_PERIOD, Executor, Host as _, MEMBERS_PERIOD, SCRUB_PERIOD, UPDATES_PERIOD,
 };
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Leaving, Output, Section};
 use grapevine_storage::SmallFile;
@@ -151,7 +150,7 @@ impl World<'_> {
                     drop(executor.export(&topic));
                 }
             }
-            if is_due(ALIVE_PERIOD) {
+            if is_due(executor.alive_period()) {
                 executor.note_alive();
             }
             if is_due(SCRUB_PERIOD) {
