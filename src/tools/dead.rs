@@ -184,6 +184,15 @@ async fn make(
         ["TOPIC_NOT_FOUND", "CHANNEL_NOT_FOUND", "NOT_FOUND"].contains(&&*it.reason)
     };
     found.retain(|(_, answer)| !answer.as_ref().is_err_and(lacks_it));
+    // Two nodes may have given out the same id.
+    let documents = found.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let timestamps = Vec::from_iter(documents.flat_map(|it| &it.messages).map(|it| it.timestamp));
+    if timestamps.iter().any(|timestamp| *timestamp != timestamps[0]) {
+        return Err(format!(
+            "two different messages have the id {id}; send /dead/make to the node that has the \
+             right one, which `grapevine peek` shows"
+        ));
+    }
     let path =
         format!("/dead/make?{}&{}", queue.query(), query_of(&[("id", id), ("reason", detail)]));
     let steps = Step::at_each(found, &path, |it| has_messages(&it).then(SeekDocument::default));

@@ -89,6 +89,11 @@ impl Command {
             });
         }
 
+        let cancels_by_id = self.action == JobAction::Cancel && !self.ids.is_empty();
+        if let Some(failure) = result.ambiguous_id().filter(|_| cancels_by_id) {
+            return Err(format!("{}, with -contains", failure.reason));
+        }
+
         if !self.flags.dry_run {
             let found = result.sum();
             if found.count + found.running > 0 || self.flags.yes {

@@ -26,7 +26,7 @@
 //! | `absences` | with `forget_after`: who has seen which node when, for the rules F1 to F4 |
 //! | `year` | with `week`: the rules Y1 to Y3 |
 //! | `named` | topics by name with real policies, which the ledgers do not follow |
-//! | `workers` | with `everything`: each job as clients see it, and the rules W1 to W5 |
+//! | `workers` | with `everything`: each job as clients see it, and the rules W1 to W12 |
 //! | `observer`, `redundancy` | what clients see and how many replicas there are, for the results |
 //!
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
@@ -190,6 +190,8 @@ pub(crate) struct Brokers {
     pub(crate) jobs: JobLedger,
     /// Set in a run with `everything`.
     pub(crate) workers: Option<workers::WorkerLedger>,
+    /// The retry or the cancellation that its operator waits for.
+    pub(crate) job_command: Option<crate::world::broker::everything::JobCommand>,
     /// A rule that a worker has seen broken. The run ends after the present event.
     pub(crate) broken_rule: Option<crate::outcome::Violation>,
     /// The messages of runs with replicas. `ledger` has those of all other runs.
@@ -272,6 +274,7 @@ impl Brokers {
                 .as_ref()
                 .filter(|_| broker.everything.is_some())
                 .map(NamedTopics::workers),
+            job_command: None,
             broken_rule: None,
             named,
             operator: Operator::default(),

@@ -10,7 +10,7 @@
 //! node.
 
 mod arrivals;
-mod broker;
+pub(crate) mod broker;
 mod clock;
 mod evidence;
 mod faults;

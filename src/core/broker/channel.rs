@@ -1,24 +1,33 @@
 //! A channel: its cursors in the topic's logs, its unfinished messages, and its consumers.
 //!
 //! Only this module changes a channel. This file handles the answers of consumers and the timeouts.
-//! `delivery` delivers messages, `logs` follows the topic's logs, `saved` writes and reads the
-//! channel's state in the journal, `repair` handles damaged records, `merge` reads several logs by
-//! id, and `order` has what `in_order` adds. `dead_letters` sets messages aside, `isolation` finds
-//! the job that crashes a worker, and `throttling` applies `max_rate` and `max_in_flight`.
-//! `leases` keeps running jobs with their workers during a move, and `listening` calls
-//! credits from other nodes. `job_changes` retries and cancels jobs.
+//! The others are:
+//!
+//! | module | job |
+//! |---|---|
+//! | `delivery`, `limits` | deliver unread messages, or drop them for a policy |
+//! | `logs`, `merge`, `repair` | follow the topic's logs, read several by id, and handle damage |
+//! | `saved`, `attach` | write the journal, and go on after a start or a move |
+//! | `order`, `throttling` | apply `in_order`, `max_rate` and `max_in_flight` |
+//! | `dead_letters`, `isolation` | set messages aside, and find the job that crashes a worker |
+//! | `leases`, `long_jobs` | keep running jobs with their workers, and tell the replicas of them |
+//! | `listening` | calls credits from other nodes |
+//! | `job_changes` | retries and cancels jobs |
 //!
 //! Messages in flight live here, and not in the connection. A connection's turn takes one lock
 //! either way. But the channel's table makes `/channel/empty`, timeouts and "client does not own
 //! message" exact, and lets the model test see every place where a message can be.
 
+mod attach;
 mod dead_letters;
 mod delivery;
 mod isolation;
 mod job_changes;
 mod leases;
+mod limits;
 mod listening;
 mod logs;
+mod long_jobs;
 mod merge;
 mod order;
 mod repair;
@@ -32,18 +41,19 @@ use grapevine_leases::{Answer, Disconnect, JobLease, Outcome};
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Disk, LogId, Position};
 
+pub(crate) use self::attach::RestoredLog;
 use self::dead_letters::UnreadLetter;
 pub(crate) use self::delivery::PullSource;
 use self::isolation::disconnect_of;
-pub(crate) use self::saved::RestoredLog;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
 use crate::cursor::ChannelCursors;
 use crate::dead_cause::DeadCause;
 use crate::in_flight::PendingMessage;
+use crate::job::End;
 use crate::key_queues::KeyQueues;
 use crate::limits::Dropped;
-use crate::pending_messages::PendingMessages;
+use crate::pending_messages::{PendingMessages, Slot};
 use crate::throttle::Throttle;
 use crate::topic::failover::InactiveCursor;
 use crate::topic::gauge::{Gauge, first_at};
@@ -71,12 +81,13 @@ pub(crate) struct Counters {
 struct CompactedId {
     /// Whether the message is in a chapter.
     is_replicated: bool,
-    id: u64,
+    /// Its id alone would not do, because another node may have given out the same.
+    stamp: Stamp,
 }
 
 impl CompactedId {
-    fn new(log_id: LogId, id: u64) -> Self {
-        Self { is_replicated: log_id.is_chapter(), id }
+    fn new(log_id: LogId, stamp: Stamp) -> Self {
+        Self { is_replicated: log_id.is_chapter(), stamp }
     }
 }
 
@@ -109,6 +120,8 @@ pub struct Channel {
     consumers: Consumers,
     /// The states of leases that other nodes do not know yet.
     lease_reports: Vec<JobLease>,
+    /// The replicas may not know of the deliveries that have begun since then.
+    unreported_since: Option<Moment>,
     is_paused: bool,
     /// Whether the deliveries are suspended for an export. Unlike a pause, this is not saved.
     is_suspended: bool,
@@ -139,6 +152,7 @@ impl Channel {
             unread_letters: BTreeMap::new(),
             consumers: Consumers::default(),
             lease_reports: Vec::new(),
+            unreported_since: None,
             is_paused: false,
             is_suspended: false,
             is_dirty: true,
@@ -298,29 +312,35 @@ impl Channel {
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<(), Unanswered> {
-        let attempts = match self.pending.owned(id, consumer) {
-            Ok(entry) => entry.pending.attempts,
+        let is_ready = match self.end_delivery(id, consumer, End::Requeued(delay), now) {
+            Ok(is_ready) => is_ready,
             Err(error) => {
                 let answer = Answer::End(Outcome::Requeued(delay));
                 return self.answer_absent((consumer, id), answer, error, now);
             }
         };
-        self.pending.clear_suspicion(id);
-
-        let delay = delay.max(self.rules.backoff_after(id, attempts));
-        if delay.is_zero() {
-            self.pending.give_back(id, consumer)?;
-        } else {
-            let pending = self.pending.take(id, consumer)?;
-            self.defer(order::requeued(pending), now.after(delay));
-        }
         self.consumers.requeued(consumer, self.pending.in_flight(), now.mono);
         self.counters.requeues += 1;
-        self.is_dirty = true;
-        if delay.is_zero() {
+        if is_ready {
             self.wake_for(1, wakes);
         }
         Ok(())
+    }
+
+    /// Takes back a message that `consumer` holds. Returns whether it is ready again at once.
+    fn end_delivery(
+        &mut self,
+        id: u64,
+        consumer: ConsumerId,
+        end: End,
+        now: Now,
+    ) -> Result<bool, Unanswered> {
+        let is_ready = self.pending.end_delivery((id, consumer), end, &self.rules, now)?;
+        if !is_ready {
+            self.next_due = self.next_due.min(self.pending.next_due().unwrap_or(Moment::MAX));
+        }
+        self.is_dirty = true;
+        Ok(is_ready)
     }
 
     /// See [`Topic::requeue_unseen`](crate::Topic::requeue_unseen).
@@ -331,21 +351,12 @@ impl Channel {
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<(), Unanswered> {
-        let mut pending = match self.pending.take(id, consumer) {
-            Ok(pending) => pending,
-            Err(error) => {
-                let answer = Answer::End(Outcome::Unseen);
-                return self.answer_absent((consumer, id), answer, error, now);
-            }
-        };
-        if !mutant!(CountsUnseenAttempt) {
-            pending.attempts = pending.attempts.wrapping_sub(1);
+        let end = if mutant!(CountsUnseenAttempt) { End::TimedOut } else { End::Recalled };
+        if let Err(error) = self.end_delivery(id, consumer, end, now) {
+            return self.answer_absent((consumer, id), Answer::End(Outcome::Unseen), error, now);
         }
-        // As a deferred message it keeps its key's turn, and the journal gets its new attempts.
-        self.defer(pending, now.after(Duration::ZERO));
         self.consumers.returned_unseen(consumer, self.pending.in_flight());
-        self.is_dirty = true;
-        self.expire(now, wakes);
+        self.wake_for(1, wakes);
         Ok(())
     }
 
@@ -397,20 +408,20 @@ impl Channel {
             self.wake_for(ready, wakes);
         }
         self.expire_throttle(now, wakes);
+        self.next_due = self.next_due.min(self.report_long_jobs(now));
         self.next_due = self.next_due.min(self.widen_searches(now, wakes));
     }
 
     /// See [`Topic::recall_in_flight`](crate::Topic::recall_in_flight).
-    pub(crate) fn recall_in_flight(&mut self, wakes: &mut Wakes) {
+    pub(crate) fn recall_in_flight(&mut self, now: Now, wakes: &mut Wakes) {
         let entries = self.pending.in_flight().sorted().into_iter();
         for (id, by) in Vec::from_iter(entries.map(|entry| (entry.pending.id, entry.consumer))) {
             if self.exhausted.remove(&id).is_some() {
                 // It keeps its attempts, so that the next home sets it aside again.
-                self.is_dirty |= self.pending.give_back(id, by).is_ok();
-            } else if self.pending.recall(id, by).is_ok() {
+                self.is_dirty |= self.pending.end_setting_aside(id);
+            } else if self.end_delivery(id, by, End::Recalled, now).is_ok() {
                 self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
                 self.counters.timeouts += 1;
-                self.is_dirty = true;
             }
         }
     }
@@ -485,13 +496,12 @@ impl Channel {
 
         let in_flight = self.pending.in_flight().len();
         for message in consumer.pending_ids() {
-            self.take_back_lost(message, id, why, now);
+            // The list also has messages that the consumer has answered.
+            let _ = self.end_delivery(message, id, End::Lost(why), now);
         }
         let returned = (in_flight - self.pending.in_flight().len()) as u64;
         debug_assert_eq!(returned, consumer.in_flight(), "each message has a deadline");
 
-        self.next_due = self.next_due.min(self.pending.next_due().unwrap_or(Moment::MAX));
-        self.is_dirty |= returned > 0;
         // It may have been woken for a message that another must take.
         self.wake_for(returned + u64::from(was_woken), wakes);
         true
@@ -517,6 +527,7 @@ impl Channel {
         if !self.has_throttle() {
             self.next_due = self.consumers.next_lease_deadline();
         }
+        self.unreported_since = None;
         self.is_dirty = true;
         self.consumers.listeners().search(0, wakes);
         self.consumers.forget_in_flight(wakes);
@@ -621,6 +632,11 @@ impl Channel {
                 "turns add up"
             );
         }
+        let is_sound = |(slot, it): (Slot, &PendingMessage)| {
+            it.has_run()
+                || !it.is_held && (!slot.is_in_flight() || self.exhausted.contains_key(&it.id))
+        };
+        assert!(self.pending.iter().all(is_sound), "each message that a worker has is a job");
         assert!(self.inactive.keys().all(|&log_id| self.cursors.get(log_id).is_none()));
     }
 }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    ChapterName, Disk, Finished, LogId, Position, PriorAttempts, Ranges, Reader, ReplayMark,
-    SavedChapter,
+    Attempt, ChapterName, Disk, Finished, LogId, Position, PriorAttempts, Ranges, Reader,
+    ReplayMark, SavedChapter,
 };
 
 use crate::cursor::ChannelCursor;
@@ -31,8 +31,7 @@ pub enum Role {
     LocalOnly,
 }
 
-/// What other nodes have reported about a listed channel. It moves into the channel's cursor when
-/// that is created.
+/// What other nodes have reported about a listed channel, and the channel has yet to take.
 #[derive(Debug, Default)]
 pub(crate) struct ListedChannel {
     pub(crate) finished: Ranges,
@@ -75,8 +74,6 @@ pub(crate) struct ChapterInfo {
     pub(crate) replays: ChapterReplays,
     /// The late messages whose retries are stored too. No replay delivers them.
     repeats: Ranges,
-    /// Whether it has the mark [`Reader::Compacted`]. The id of its log says so only at its writer.
-    is_compacted: bool,
     updates: ChapterUpdates,
 }
 
@@ -119,26 +116,16 @@ impl ChapterInfo {
             retained_from: None,
             replays: ChapterReplays::default(),
             repeats: Ranges::new(),
-            is_compacted: false,
             updates: ChapterUpdates::default(),
         }
     }
 
-    pub(crate) const fn mark_compacted(&mut self) {
-        self.is_compacted = true;
-    }
-
-    pub(crate) const fn is_compacted(&self) -> bool {
-        self.is_compacted
-    }
-
-    /// Takes from the chapter's state what is retained and replayed, and whether it is compacted.
+    /// Takes from the chapter's state what is retained and replayed.
     pub(crate) fn adopt_retained(&mut self, finished: &Finished) {
         if let Some(done) = finished.get(&Reader::Retention) {
             self.apply_remote_retention(done);
         }
         self.replays = ChapterReplays::found(finished);
-        self.is_compacted = finished.contains_key(&Reader::Compacted);
     }
 
     /// Takes what another node has reported for the retention.
@@ -284,9 +271,32 @@ impl ChapterInfo {
         self.listed.entry(channel.clone()).or_default().finished.union(done);
     }
 
-    /// Takes what is known about a channel, to initialise its new cursor.
-    pub(crate) fn take_known(&mut self, channel: &str) -> ListedChannel {
-        self.listed.get_mut(channel).map(std::mem::take).unwrap_or_default()
+    /// Takes what a channel has finished elsewhere, for its new cursor.
+    pub(crate) fn take_finished(&mut self, channel: &str) -> Ranges {
+        self.listed.get_mut(channel).map(|it| std::mem::take(&mut it.finished)).unwrap_or_default()
+    }
+
+    /// Takes the attempts of a channel's jobs.
+    pub(crate) fn take_jobs(&mut self, channel: &str) -> PriorAttempts {
+        let listed = self.listed.get_mut(channel);
+        listed.map(|it| std::mem::take(&mut it.prior_attempts)).unwrap_or_default()
+    }
+
+    /// Keeps the attempts of those jobs whose records the log lacks for now.
+    pub(crate) fn await_records(&mut self, channel: &str, jobs: PriorAttempts) {
+        if let Some(listed) = self.listed.get_mut(channel) {
+            listed.prior_attempts = jobs;
+        }
+    }
+
+    /// Whether any job waits for its record.
+    pub(crate) fn awaits_records(&self) -> bool {
+        self.listed.values().any(|it| !it.prior_attempts.is_empty())
+    }
+
+    /// Takes the attempts of one such job.
+    pub(crate) fn take_job(&mut self, channel: &str, seq: u64) -> Option<Attempt> {
+        self.listed.get_mut(channel)?.prior_attempts.remove(&seq)
     }
 
     /// The listed channels that have an unfinished record before `end`. The result is only
@@ -414,10 +424,8 @@ impl<D: Disk> TopicLog<D> {
             Some(end) if end >= from => {}
             Some(end) => channel.skip(id, end.seq, from),
             None => {
-                let ListedChannel { finished, prior_attempts } = chapter.take_known(name);
                 let mut cursor = ChannelCursor::new(age, from);
-                cursor.elsewhere = finished;
-                cursor.prior_attempts = prior_attempts;
+                cursor.finish_elsewhere(&chapter.take_finished(name));
                 channel.set_cursor(id, cursor);
             }
         }

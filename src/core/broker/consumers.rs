@@ -20,6 +20,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::clock::Now;
 use crate::in_flight::{InFlight, InFlightEntry};
+use crate::job::End;
 use crate::listeners::Listeners;
 use crate::pending_messages::PendingMessages;
 use crate::steps::step;
@@ -441,8 +442,8 @@ impl Consumers {
         let mut last_timed_out = None;
         while let Some((deadline, message)) = consumer.next_due(now.mono) {
             if pending.in_flight().is_due(message, id, deadline) {
-                pending.clear_suspicion(message);
-                pending.retry_later(message, id, rules, now);
+                let ended = pending.end_delivery((message, id), End::TimedOut, rules, now);
+                debug_assert!(ended.is_ok(), "only a message in flight is due");
                 consumer.in_flight -= 1;
                 ready += 1;
                 last_timed_out = Some(message);
@@ -631,7 +632,7 @@ impl Consumer {
 
     pub(crate) fn has_suspect(&self, in_flight: &InFlight) -> bool {
         let entry = self.suspect.and_then(|id| in_flight.get(id));
-        entry.is_some_and(|it| it.consumer == self.id && it.pending.is_suspect)
+        entry.is_some_and(|it| it.consumer == self.id && it.pending.is_suspect())
     }
 
     pub(crate) const fn set_isolated(&mut self, is_isolated: bool) {

@@ -1,9 +1,17 @@
 //! How far a channel has read each log of its topic.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod counted_ranges;
+mod jumps;
+mod passed_bytes;
 
-use grapevine_storage::{Jump, LogId, Position, PriorAttempts, Ranges, SavedCursor};
+use std::collections::{BTreeMap, BTreeSet};
 
+use grapevine_storage::{JUMPS_REPEATED_MAX, LogId, Position, Ranges, Record, SavedCursor};
+
+pub(crate) use self::counted_ranges::CountedRanges;
+use self::jumps::Jumps;
+use self::passed_bytes::PassedBytes;
+use crate::in_flight::PendingMessage;
 use crate::limits::{Head, Waiting};
 use crate::topic_log::Age;
 
@@ -16,8 +24,8 @@ pub(crate) struct ChannelCursor {
     pub(crate) end: Position,
     /// Ranges above `next` that the channel skips (emptied, dropped when full, or given up).
     pub(crate) jumps: Jumps,
-    /// Jobs that had failed before a seek went back over them. They have stayed pending, so the
-    /// cursor passes their records as it passes deferred publishes.
+    /// Jobs that are pending ahead of the cursor, after a seek or a move. It passes their records as
+    /// it passes deferred publishes.
     pub(crate) kept: Ranges,
     /// The records of both kinds at or above `next`, which are not counted as waiting.
     pub(crate) deferred_ahead: u64,
@@ -31,9 +39,10 @@ pub(crate) struct ChannelCursor {
     pub(crate) unfinished_in_replay: Ranges,
     pub(crate) oldest: Option<Head>,
     /// Messages that are finished at other nodes.
-    pub(crate) elsewhere: Ranges,
-    /// Deliveries at other nodes, of messages at or above `next`.
-    pub(crate) prior_attempts: PriorAttempts,
+    pub(crate) elsewhere: CountedRanges,
+    /// Positions by seq, with which long ranges of those are skipped without a read.
+    shortcuts: BTreeMap<u64, Position>,
+    passed_bytes: PassedBytes,
     /// The channel has reported to the replicas that all records below this seq are finished.
     pub(crate) reported_until: u64,
     /// Whether the channel has met damage in the log, and waits for its repair.
@@ -68,17 +77,31 @@ impl ChannelCursor {
 
     /// The number of messages that are not delivered yet, without deferred ones.
     pub(crate) fn depth(&self) -> u64 {
-        let mut passed_over = self.jumps.messages() + self.deferred_ahead;
-        if !self.elsewhere.is_empty() {
-            passed_over += self.elsewhere.count(self.next.seq, self.end.seq);
-        }
-        self.end.seq.saturating_sub(self.next.seq + passed_over)
+        self.end.seq.saturating_sub(self.next.seq + self.passed_messages())
     }
 
-    /// The messages that count towards limits: `depth` without replayed messages.
+    /// The number of records ahead that are finished or pending.
+    fn passed_messages(&self) -> u64 {
+        let mut passed = self.jumps.messages() + self.deferred_ahead;
+        if !self.elsewhere.is_empty() {
+            passed += self.elsewhere.count(self.next.seq, self.end.seq);
+        }
+        passed
+    }
+
+    /// The messages that count towards limits: `depth` without replayed messages. Their bytes may
+    /// be too many while the cursor [has unmeasured](Self::has_unmeasured) records.
     pub(crate) fn unread(&self) -> Waiting {
         let from = self.first_new();
-        Waiting::between(from, self.end, self.depth().saturating_sub(from.seq - self.next.seq))
+        let messages = self.depth().saturating_sub(from.seq - self.next.seq);
+        let all = Waiting::between(from, self.end, messages);
+        mutant!(CancelledBytesCount, return all);
+        all.without_bytes(self.passed_bytes.bytes())
+    }
+
+    /// Forgets the size of the passed records ahead, after a change to them that has not read them.
+    pub(crate) fn measure_anew(&mut self) {
+        self.passed_bytes = PassedBytes::unknown(self.first_new()..self.end);
     }
 
     /// The first unread position that does not belong to a replay.
@@ -88,16 +111,69 @@ impl ChannelCursor {
 
     /// Skips the ranges that begin at `next`. Returns the seq up to which it may read from there.
     pub(crate) fn take_jumps(&mut self) -> u64 {
-        self.next = self.jumps.take(self.next);
+        loop {
+            let to = self.jumps.take(self.next);
+            let to = if self.shortcuts.is_empty() { to } else { self.take_shortcut(to) };
+            if to == self.next {
+                break;
+            }
+            self.passed_bytes.remove(self.next.offset..to.offset);
+            self.next = to;
+        }
         self.jumps.first_at().map_or(self.end.seq, |at| at.min(self.end.seq))
+    }
+
+    /// Where reading continues from `next`, as far as the records there are finished elsewhere.
+    fn take_shortcut(&self, next: Position) -> Position {
+        let unfinished = self.elsewhere.first_missing(next.seq).min(self.end.seq);
+        let known = self.shortcuts.range(..=unfinished).next_back();
+        known.map_or(next, |(_, position)| next.max(*position))
+    }
+
+    /// Goes on from `next` in a log of which other nodes have `finished` some records. `passed` has
+    /// those and the pending ones, and `positions` has some records that follow them.
+    pub(crate) fn resume(
+        &mut self,
+        finished: &Ranges,
+        passed: &Ranges,
+        positions: BTreeMap<u64, Position>,
+    ) {
+        let first_new = passed.first_missing(self.next.seq).min(self.end.seq);
+        if let Some((_, position)) = positions.range(..=first_new).next_back() {
+            self.next = self.next.max(*position);
+        }
+        if finished.count(self.next.seq, self.end.seq) > 0 {
+            self.shortcuts = positions;
+        }
+        self.finish_elsewhere(finished);
+    }
+
+    /// Receives the log up to `to`, but skips the records from the seq `until` on.
+    #[inline] // for each publish
+    pub(crate) fn extend(&mut self, until: u64, to: Position) {
+        let new = std::mem::replace(&mut self.end, to)..to;
+        let has_finished =
+            !self.elsewhere.is_empty() && self.elsewhere.count(new.start.seq, to.seq) > 0;
+        if (has_finished || until < to.seq) && !self.passed_bytes.add_unmeasured(new) {
+            self.measure_anew();
+        }
+        self.add_jump(until, to);
     }
 
     /// Skips all messages from `at` up to `to`.
     pub(crate) fn skip(&mut self, at: u64, to: Position) {
         self.end = self.end.max(to);
+        self.add_jump(at, to);
+        self.measure_anew();
+    }
+
+    #[inline] // for each publish
+    fn add_jump(&mut self, at: u64, to: Position) {
         if at < to.seq {
-            self.jumps.push(at, to);
-            self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(at, to.seq)]));
+            self.jumps.insert(at, to);
+            // Otherwise these records would be subtracted from the depth twice.
+            let others = self.elsewhere.without(&Ranges::from_iter([(at, to.seq)]));
+            self.elsewhere = CountedRanges::new(others);
             self.take_jumps();
         }
     }
@@ -110,11 +186,50 @@ impl ChannelCursor {
             && !self.kept.contains(seq)
     }
 
+    /// Whether a record is waiting: the cursor has yet to read it, and it is not pending.
+    pub(crate) fn will_deliver(&self, record: &Record<'_>) -> bool {
+        self.is_waiting(record.position, record.deliver_at != 0)
+    }
+
+    /// The same for the record at `position`, which `is_deferred` or not.
+    pub(crate) fn is_waiting(&self, position: Position, is_deferred: bool) -> bool {
+        // A deferred publish is pending from its release on, unless the channel has yet to find it.
+        self.will_read(position.seq) && (!is_deferred || self.lacks_deferred_at(position))
+    }
+
+    /// Notes that a waiting record becomes pending. Returns `false` if it was not waiting.
+    pub(crate) fn keep(&mut self, record: &PendingMessage, is_deferred: bool) -> bool {
+        let is_waiting = self.is_waiting(record.position, is_deferred);
+        if is_waiting {
+            self.kept.insert(record.position.seq, record.position.seq + 1);
+            self.add_pending_ahead(record);
+        }
+        is_waiting
+    }
+
+    /// Stops counting a record ahead as waiting, because it is pending.
+    pub(crate) fn add_pending_ahead(&mut self, record: &PendingMessage) {
+        let offset = record.position.offset;
+        self.deferred_ahead += 1;
+        self.passed_bytes.add(offset..offset + u64::from(record.bytes));
+    }
+
+    /// Notes that the cursor has read a record which is, or once was, pending ahead of it.
+    pub(crate) fn pass_pending(&mut self, record: &Record<'_>) {
+        self.deferred_ahead = self.deferred_ahead.saturating_sub(1);
+        self.pass_finished(record);
+    }
+
+    /// Notes that it has read a record which is finished elsewhere.
+    pub(crate) fn pass_finished(&mut self, record: &Record<'_>) {
+        self.passed_bytes.remove(record.position.offset..record.next.offset);
+    }
+
     /// Skips the one record between `at` and `to`, wherever it is among the unread ones.
     pub(crate) fn skip_one(&mut self, at: Position, to: Position) {
         if self.will_read(at.seq) {
-            self.jumps.insert(Jump { at: at.seq, to });
-            self.prior_attempts.remove(&at.seq);
+            self.jumps.insert(at.seq, to);
+            self.passed_bytes.add(at.offset..to.offset);
             self.take_jumps();
         }
     }
@@ -125,24 +240,28 @@ impl ChannelCursor {
         self.next = to;
         self.deferred_ahead = self.deferred_ahead.saturating_sub(deferred);
         self.take_jumps();
+        self.measure_anew();
     }
 
     /// Skips everything that the channel has received.
     pub(crate) fn skip_all(&mut self) {
         self.next = self.end;
         self.deferred_ahead = 0;
-        self.jumps.clear();
-        self.prior_attempts.clear();
+        self.jumps = Jumps::default();
+        self.measure_anew();
     }
 
     /// Notes messages that are finished at other nodes.
     pub(crate) fn finish_elsewhere(&mut self, done: &Ranges) {
         let skipped = self.jumps.iter().map(|jump| (jump.at, jump.to.seq));
-        self.elsewhere.union(&done.without(&skipped.collect()));
+        let mut all = std::mem::take(&mut self.elsewhere).into_ranges();
+        all.union(&done.without(&skipped.collect()));
+        self.elsewhere = CountedRanges::new(all);
         if self.elsewhere.first_missing(self.next.seq) >= self.end.seq {
             self.next = self.next.max(self.end);
-            self.take_jumps();
         }
+        self.take_jumps();
+        self.measure_anew();
     }
 
     /// Whether the channel may meet deferred publishes that are not pending.
@@ -160,8 +279,13 @@ impl ChannelCursor {
         if self.is_behind_deferred() { self.next.max(self.deferred_until) } else { self.end }
     }
 
-    /// The cursor as the journal stores it.
-    pub(crate) fn saved(&self) -> SavedCursor {
+    /// Whether a checkpoint with only the changes leaves some of the jumps out.
+    pub(crate) fn has_many_jumps(&self) -> bool {
+        self.jumps.len() > JUMPS_REPEATED_MAX
+    }
+
+    /// The cursor as the journal stores it: in a whole checkpoint, or in one with the changes.
+    pub(crate) fn saved(&self, is_whole: bool) -> SavedCursor {
         // After a rewind, a start searches the log for deferred publishes from `known_end` on.
         let is_behind = self.is_behind_deferred();
         SavedCursor {
@@ -172,7 +296,11 @@ impl ChannelCursor {
             } else {
                 self.deferred_ahead
             },
-            jumps: self.jumps.iter().copied().collect(),
+            jumps: if is_whole || !self.has_many_jumps() {
+                self.jumps.iter().collect()
+            } else {
+                self.jumps.unsaved().collect()
+            },
         }
     }
 }
@@ -229,6 +357,10 @@ impl ChannelCursors {
         if !cursor.has_unread() {
             // Deferred publishes that were damaged or lost have been passed as well.
             cursor.deferred_ahead = 0;
+            cursor.measure_anew();
+        }
+        if !cursor.elsewhere.is_empty() {
+            cursor.elsewhere.move_bounds(cursor.next.seq, cursor.end.seq);
         }
         if log_id == LogId::OWN {
             self.own = cursor;
@@ -370,87 +502,5 @@ impl ChannelCursors {
     /// Whether a replay has unread messages.
     pub(crate) const fn has_replay(&self) -> bool {
         self.replays > 0 || self.own.is_replaying()
-    }
-}
-
-/// The jumps ahead of a channel, ascending, and how many messages they skip.
-#[derive(Debug, Default)]
-pub(crate) struct Jumps {
-    jumps: VecDeque<Jump>,
-    messages: u64,
-}
-
-impl Jumps {
-    /// Skips all messages from `at` up to `to`.
-    pub(crate) fn push(&mut self, at: u64, to: Position) {
-        match self.jumps.back_mut() {
-            Some(last) if last.to.seq == at => {
-                self.messages += to.seq - at;
-                last.to = to;
-            }
-            Some(_) | None => {
-                self.messages += to.seq - at;
-                self.jumps.push_back(Jump { at, to });
-            }
-        }
-    }
-
-    /// Adds a jump between the others, none of which overlaps it.
-    fn insert(&mut self, jump: Jump) {
-        let place = self.jumps.partition_point(|it| it.at < jump.at);
-        self.messages += jump.to.seq - jump.at;
-        match place.checked_sub(1).map(|before| &mut self.jumps[before]) {
-            Some(before) if before.to.seq == jump.at => before.to = jump.to,
-            Some(_) | None => self.jumps.insert(place, jump),
-        }
-    }
-
-    pub(crate) fn contains(&self, seq: u64) -> bool {
-        let first = self.jumps.partition_point(|it| it.to.seq <= seq);
-        self.jumps.get(first).is_some_and(|jump| jump.at <= seq)
-    }
-
-    /// Returns where reading continues from `next`. Drops the jumps that begin there or before.
-    pub(crate) fn take(&mut self, mut next: Position) -> Position {
-        while let Some(jump) = self.jumps.front()
-            && jump.at <= next.seq
-        {
-            next = next.max(jump.to);
-            self.messages -= jump.to.seq - jump.at;
-            self.jumps.pop_front();
-        }
-        next
-    }
-
-    pub(crate) fn clear(&mut self) {
-        *self = Self::default();
-    }
-
-    /// Where the first jump begins.
-    pub(crate) fn first_at(&self) -> Option<u64> {
-        self.jumps.front().map(|jump| jump.at)
-    }
-
-    /// Messages skipped by all jumps.
-    pub(crate) const fn messages(&self) -> u64 {
-        self.messages
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.jumps.len()
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Jump> {
-        self.jumps.iter()
-    }
-}
-
-impl FromIterator<Jump> for Jumps {
-    fn from_iter<I: IntoIterator<Item = Jump>>(jumps: I) -> Self {
-        let mut all = Self::default();
-        for jump in jumps.into_iter().filter(|jump| jump.at <= jump.to.seq) {
-            all.push(jump.at, jump.to);
-        }
-        all
     }
 }

@@ -159,7 +159,8 @@ impl Dedup {
 
     /// Whether every message of a batch is a repeat.
     pub(crate) fn has_only_repeats(&self, batch: &Batch) -> bool {
-        batch.messages().all(|message| message.keys.id.is_some_and(|id| self.is_known(id)))
+        let is_repeat = |id| self.is_known(id) && !batch.has_letters();
+        batch.messages().all(|message| message.keys.id.is_some_and(is_repeat))
     }
 
     /// For each log with ids: the seq after the last record that has one.
@@ -327,7 +328,8 @@ fn ids_from<D: Disk>(
 ) -> io::Result<VecDeque<RecordId>> {
     let mut all = VecDeque::new();
     log.read(from.min(log.end()), u64::MAX, &mut |record| {
-        if let Some(id) = record.keys().id {
+        // A dead letter is no publish. As a late repeat of its own original it would be dropped.
+        if let Some(id) = record.keys().id.filter(|_| record.origin.is_empty()) {
             all.push_back(RecordId {
                 seq: record.position.seq,
                 message_id: record.id,

@@ -113,7 +113,7 @@ impl Share {
             needed.push(seq);
             if pending.has_run() {
                 let due = channel.pending().due_at(slot).map_or(0, |due| due.wall());
-                prior_attempts.insert(seq, Attempt { attempts: pending.attempts, due });
+                prior_attempts.insert(seq, Attempt { attempts: pending.attempts(), due });
             }
         }
         needed.sort_unstable();
@@ -186,8 +186,8 @@ pub(crate) struct PendingCopy {
     /// The seq of each record in the new chapter. `None`: it is damaged.
     seqs: BTreeMap<Location, Option<u64>>,
     count: u64,
-    /// A returned dead letter has a new id and its old time, so the two orders can differ.
-    is_sorted_by_time: bool,
+    /// Whether its chapter is a compacted one, which no replay reads and no seek searches.
+    is_compacted: bool,
 }
 
 impl PendingCopy {
@@ -208,18 +208,15 @@ impl PendingCopy {
             all.truncate(first_beyond);
         }
         let is_sorted_by_time = all.is_sorted_by_key(|pending| pending.stamp().timestamp);
+        // A replay gets the originals of compacted messages and of returned letters.
+        let is_compacted = !is_sorted_by_time || all.iter().any(|it| it.log_id.is_compacted());
         let mut left = Vec::from_iter(all.into_iter().rev().map(PendingMessage::location));
         left.dedup();
-        (!left.is_empty()).then(|| Self {
-            left,
-            seqs: BTreeMap::new(),
-            count: 0,
-            is_sorted_by_time,
-        })
+        (!left.is_empty()).then(|| Self { left, seqs: BTreeMap::new(), count: 0, is_compacted })
     }
 
-    pub(crate) const fn is_sorted_by_time(&self) -> bool {
-        self.is_sorted_by_time
+    pub(crate) const fn is_compacted(&self) -> bool {
+        self.is_compacted
     }
 
     fn read<D: Disk>(&mut self, logs: &mut TopicLogs<D>, batch: &mut Batch) -> io::Result<bool> {

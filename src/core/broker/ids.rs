@@ -25,6 +25,10 @@ const MARK_AHEAD: u64 = 1 << 22;
 /// Low bits of an id that identify the node.
 const NODE_BITS: u32 = 16;
 
+fn ticks_at(wall_ns: i64) -> u64 {
+    (wall_ns.saturating_sub(EPOCH_UNIX_NS).max(0) as u64) >> TICK_SHIFT
+}
+
 /// Gives out message ids: `counter << 16 | node`.
 ///
 /// The counter follows the wall clock in ticks of 4.1 us and never goes back. With more messages
@@ -54,7 +58,7 @@ impl IdSource {
     ///
     /// `wall_ns`: Unix nanoseconds.
     pub fn reserve(&self, count: u64, wall_ns: i64) -> u64 {
-        let ticks = (wall_ns.saturating_sub(EPOCH_UNIX_NS).max(0) as u64) >> TICK_SHIFT;
+        let ticks = ticks_at(wall_ns);
         let mut next = self.next.load(Ordering::Relaxed);
         loop {
             let first = next.max(ticks);
@@ -68,6 +72,11 @@ impl IdSource {
                 Err(seen) => next = seen,
             }
         }
+    }
+
+    /// Whether this id may have been given out at the wall time `wall_ns` or later.
+    pub(crate) fn may_be_from(id: u64, wall_ns: i64) -> bool {
+        id >> NODE_BITS >= ticks_at(wall_ns)
     }
 
     /// Makes every id from now on greater than `floor`, an id found elsewhere.

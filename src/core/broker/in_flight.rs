@@ -8,6 +8,7 @@ use rustc_hash::FxHashMap;
 
 use crate::ConsumerId;
 use crate::clock::Stamp;
+use crate::job::Job;
 use crate::key_queues::{NO_KEY, UNKNOWN_KEY};
 use crate::limits::Waiting;
 use crate::topic_log::Location;
@@ -23,7 +24,7 @@ pub enum Unanswered {
     NotOwner,
 }
 
-/// An unfinished message: its position in a log, and its number of deliveries.
+/// An unfinished message: its position in a log, and its deliveries.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingMessage {
     /// The log that has its record.
@@ -32,20 +33,17 @@ pub(crate) struct PendingMessage {
     pub(crate) position: Position,
     /// Message id.
     pub(crate) id: u64,
-    /// Deliveries so far; wraps like nsqd's.
-    pub(crate) attempts: u16,
+    /// `None` if no consumer has had it.
+    pub(crate) job: Option<Job>,
     /// Wall time of publication in nanoseconds.
     pub(crate) timestamp: i64,
     /// Whether the journal has this state. Valid only while changes are recorded.
     pub(crate) is_saved: bool,
-    /// Whether it may have crashed a worker, and is therefore delivered alone.
-    pub(crate) is_suspect: bool,
-    /// How often in a row its worker was lost while it ran.
-    pub(crate) crashes: u8,
     /// Whether it is deferred only because a worker has its lease.
     pub(crate) is_held: bool,
-    /// The body, only when the log cannot be read again (ephemeral topics).
-    pub(crate) body: Option<Arc<[u8]>>,
+    /// The body, only when the log cannot be read again (ephemeral topics). The box halves the
+    /// size of this field, which millions of deferred messages have.
+    pub(crate) body: Option<Arc<Box<[u8]>>>,
     /// For `in_order`: the hash of its key, whether it has that key's turn, and the size of its
     /// record.
     pub(crate) key: u32,
@@ -76,11 +74,9 @@ impl PendingMessage {
             position: record.position,
             log_id,
             id: record.id,
-            attempts: 0,
+            job: None,
             timestamp: record.timestamp,
             is_saved: false,
-            is_suspect: false,
-            crashes: 0,
             is_held: false,
             body: None,
             key: record.keys().key.unwrap_or(NO_KEY),
@@ -98,11 +94,9 @@ impl PendingMessage {
             log_id,
             position,
             id,
-            attempts,
+            job: if attempts > 0 { Some(Job::with_attempts(attempts)) } else { None },
             timestamp,
             is_saved: false,
-            is_suspect: false,
-            crashes: 0,
             is_held: false,
             body: None,
             key,
@@ -111,10 +105,23 @@ impl PendingMessage {
         }
     }
 
-    /// Whether the next node must learn its attempts and its due time. A last attempt does not
-    /// count while it runs, so a held message may have none.
+    /// The same message with its body in memory.
+    pub(crate) fn with_body(self, body: &[u8]) -> Self {
+        Self { body: Some(Arc::new(body.into())), ..self }
+    }
+
+    /// Whether a consumer has had it, even if that has not counted as an attempt.
     pub(crate) const fn has_run(&self) -> bool {
-        self.attempts > 0 || self.is_held
+        self.job.is_some()
+    }
+
+    pub(crate) fn attempts(&self) -> u16 {
+        self.job.map_or(0, Job::attempts)
+    }
+
+    /// Whether it may have crashed a worker, and is therefore delivered alone.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.job.is_some_and(Job::is_suspect)
     }
 
     pub(crate) const fn location(&self) -> Location {
@@ -129,16 +136,6 @@ impl PendingMessage {
     pub(crate) fn counted(&self) -> Waiting {
         if self.turn == Turn::Fresh { Waiting::one(self.bytes.into()) } else { Waiting::default() }
     }
-}
-
-/// The attempts that count for a message whose delivery has not failed, with `max_attempts`. A last
-/// attempt is taken back, so that it can be repeated.
-pub(crate) fn attempts_without_failure(attempts: u16, max: u16) -> u16 {
-    if max == 1 && attempts > 1 {
-        // The limit was lowered. Without any attempt, the job would pass for new and could expire.
-        return 1;
-    }
-    attempts.min(max - 1)
 }
 
 /// One message in flight.
@@ -211,6 +208,14 @@ impl InFlight {
         let mut all: Vec<_> = self.entries.values().collect();
         all.sort_unstable_by_key(|entry| entry.pending.id);
         all
+    }
+
+    /// The ids of the messages that were delivered within a time, ascending.
+    pub(crate) fn delivered_in(&self, time: &std::ops::Range<Moment>) -> Vec<u64> {
+        let within = self.entries.values().filter(|entry| time.contains(&entry.delivered_at));
+        let mut ids = Vec::from_iter(within.map(|entry| entry.pending.id));
+        ids.sort_unstable();
+        ids
     }
 
     /// Applies `change` to every message.

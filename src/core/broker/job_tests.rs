@@ -451,3 +451,17 @@ fn a_worker_that_hangs_gets_one_place_until_it_answers() {
     bench.finish(&hung[0]);
     assert_eq!(bench.jobs().len(), 4, "an answer shows that it is well again");
 }
+
+#[test]
+fn a_job_is_a_dead_letter_right_after_its_last_attempt_whatever_waits_before_it() {
+    let mut bench = working(attempts(2), 3, 3);
+    let jobs = bench.jobs();
+    bench.requeue(&jobs[0], Duration::ZERO);
+    let last_attempt = bench.job();
+
+    bench.set_ready(1, 0);
+    bench.requeue(&jobs[1], Duration::ZERO);
+    bench.requeue(&jobs[2], Duration::ZERO);
+    bench.requeue(&last_attempt, MINUTE);
+    assert_eq!(Vec::from_iter(bench.dead_letters().iter().map(|it| it.message.id)), [jobs[0].id]);
+}

@@ -164,7 +164,7 @@ impl KeyQueues {
     pub(crate) fn begin_turn(&mut self, pending: &PendingMessage) {
         let queue = self.by_key.entry(self.queue_of(pending.key)).or_default();
         queue.turns += 1;
-        queue.current = (pending.id, pending.attempts);
+        queue.current = (pending.id, pending.attempts());
         self.turns += 1;
     }
 
@@ -237,7 +237,7 @@ impl KeyQueues {
                     queue.waiting.shrink_to(2 * queue.waiting.len());
                 }
                 queue.turns = 1;
-                queue.current = (pending.id, pending.attempts);
+                queue.current = (pending.id, pending.attempts());
                 self.turns += 1;
                 self.forget(&pending);
                 pending.turn = Turn::Has;

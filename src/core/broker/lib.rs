@@ -37,7 +37,6 @@
 extern crate grapevine_hooks;
 
 mod backoff;
-mod catch_up;
 mod channel;
 mod chapter;
 mod chapters;
@@ -59,8 +58,10 @@ mod export_tests;
 mod gate;
 #[cfg(test)]
 mod hanging_tests;
+mod id_index;
 mod ids;
 mod in_flight;
+mod job;
 #[cfg(test)]
 mod job_tests;
 mod key_check;
@@ -79,6 +80,7 @@ mod pending_messages;
 mod pending_positions;
 mod policy;
 mod policy_change;
+mod progress;
 mod rate;
 mod repeat_marks;
 mod replay_marks;
@@ -138,6 +140,7 @@ pub use topic::peek::{
 pub use topic::recovery::{Missing, missing};
 pub use topic::replication::ChapterUpdates;
 pub use topic::replication::{BatchEnd, NewChapter, ReplicationHandle};
+pub use topic::returned::origin_of_return;
 pub use topic::seek::{Coverage, Moved, Seek, Target};
 pub use topic::stats::{ChannelStats, ConsumerStats, TopicStats};
 pub use topic::subscription::{SubscribeError, Unsubscribed};

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_protocol::ChannelName;
 use grapevine_storage::{LogId, Position, Ranges};
 
 use crate::BatchEnd;
@@ -16,6 +17,9 @@ pub(crate) struct Move {
     pub(crate) to: BatchEnd,
     /// For each old record, the position of the new one.
     pub(crate) places: BTreeMap<Location, Position>,
+    /// The seqs of the new records that each channel needed at the beginning. The others are
+    /// finished for it from then on, or a failover would bring them back.
+    pub(crate) needed: BTreeMap<ChannelName, Ranges>,
 }
 
 /// The latest compaction of a topic's replicated messages. Only one is under way at a time.

@@ -4,10 +4,12 @@
 mod changes;
 mod deferred;
 mod held;
+mod record_filter;
 mod requeued;
 mod turns;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use grapevine_protocol::Moment;
 use grapevine_storage::{LogId, Position};
@@ -16,12 +18,14 @@ pub(crate) use self::changes::{Changes, Slot};
 use self::deferred::{Deferred, Key, key_of};
 use self::requeued::Requeued;
 use crate::clock::{Due, Now};
-use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn, attempts_without_failure};
-use crate::key_queues::KeyQueues;
+use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
+use crate::job::{End, Job};
+use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
 use crate::pending_positions::PendingPositions;
 
 use crate::topic::dead_letters::NO_CONSUMER;
 use crate::topic::replication::Updates;
+use crate::topic_log::Location;
 use crate::{ConsumerId, Rules, Unanswered};
 
 /// The maximum number of delays that end in one call. The others stay due, so the next call follows
@@ -106,7 +110,8 @@ impl PendingMessages {
     #[inline] // for each delivery
     pub(crate) fn add_in_flight(&mut self, entry: InFlightEntry) {
         self.enter(&entry.pending);
-        let PendingMessage { id, attempts, .. } = entry.pending;
+        let id = entry.pending.id;
+        let attempts = entry.pending.attempts();
         self.in_flight.insert(entry);
         if attempts > 1 {
             // Most messages finish at their first attempt.
@@ -152,73 +157,87 @@ impl PendingMessages {
         Ok(self.left(entry.pending))
     }
 
-    /// Makes a message that `consumer` holds ready again.
-    pub(crate) fn give_back(&mut self, id: u64, consumer: ConsumerId) -> Result<(), Unanswered> {
-        let mut entry = self.in_flight.take(id, consumer)?;
-        if self.attempts_max.is_some_and(|max| entry.pending.attempts >= max) {
-            self.changes.leave(&mut entry.pending); // the journal lacks its last attempt
-        }
-        self.updates.note_attempts(&entry.pending, 0);
-        self.is_ready_again(entry.pending);
-        Ok(())
-    }
-
-    /// As [`give_back`](Self::give_back), but the delivery does not count as an attempt.
-    pub(crate) fn recall(&mut self, id: u64, consumer: ConsumerId) -> Result<(), Unanswered> {
+    /// Takes back a message that `consumer` holds. Returns whether it is ready again at once.
+    pub(crate) fn end_delivery(
+        &mut self,
+        (id, consumer): (u64, ConsumerId),
+        end: End,
+        rules: &Rules,
+        now: Now,
+    ) -> Result<bool, Unanswered> {
         let mut pending = self.in_flight.take(id, consumer)?.pending;
-        pending.attempts = pending.attempts.saturating_sub(1);
+        debug_assert!(pending.has_run(), "a delivery gives its message a job");
+        let running = pending.job.unwrap_or_default();
+        let (job, delay) = running.settle(id, end, rules);
+        pending.job = Some(job);
+
+        if delay > Duration::ZERO {
+            let mut pending = self.left(pending);
+            if mutant!(FreesKeyOnDelayedRequeue) && matches!(end, End::Requeued(_)) {
+                pending.turn = Turn::Waits;
+            }
+            self.add_deferred(pending, now.after(delay));
+            return Ok(false);
+        }
+
+        // The journal has a running job as an interrupted one, which is often right already.
+        if job.attempts() != running.interrupted(self.attempts_max).attempts() {
+            self.changes.leave(&mut pending);
+        }
         self.updates.note_attempts(&pending, 0);
         self.is_ready_again(pending);
-        Ok(())
+        Ok(true)
     }
 
-    /// Takes back a message whose delivery has failed. It is ready again after the backoff of
-    /// `rules`, if they have one.
-    pub(crate) fn retry_later(&mut self, id: u64, consumer: ConsumerId, rules: &Rules, now: Now) {
-        let Ok(entry) = self.in_flight.owned(id, consumer) else { return };
-        let delay = rules.backoff_after(id, entry.pending.attempts);
-        if delay.is_zero() || mutant!(BackoffOnlyAfterRequeue) {
-            let _ = self.give_back(id, consumer); // it was found above
-        } else if let Ok(pending) = self.take(id, consumer) {
-            self.add_deferred(pending, now.after(delay));
-        }
-    }
-
-    /// Notes that a message in flight has failed without crashing its worker.
-    pub(crate) fn clear_suspicion(&mut self, id: u64) {
-        if let Some(pending) = self.in_flight.pending_mut(id) {
-            pending.is_suspect = false;
-            pending.crashes = 0;
-        }
+    /// Makes a message ready again that was set aside as a dead letter. Returns whether it was.
+    pub(crate) fn end_setting_aside(&mut self, id: u64) -> bool {
+        let Ok(entry) = self.in_flight.take(id, NO_CONSUMER) else { return false };
+        self.updates.note_attempts(&entry.pending, 0);
+        self.is_ready_again(entry.pending);
+        true
     }
 
     /// Takes the channel's `max_attempts`.
     pub(crate) fn set_attempts_max(&mut self, attempts_max: Option<u16>) {
-        self.attempts_max = attempts_max;
-        if attempts_max.is_none() && self.suspects_len() > 0 {
-            self.changes.write_all(); // they get new numbers
-            for pending in self.ready.take_all() {
-                self.ready.push(PendingMessage { is_suspect: false, ..pending });
+        let is_new = std::mem::replace(&mut self.attempts_max, attempts_max) != attempts_max;
+        self.ready.set_attempts_max(attempts_max);
+        if !is_new || self.ready.len() == 0 {
+            return;
+        }
+
+        // Other messages are exhausted now, and only a channel with a limit isolates suspects.
+        self.changes.write_all(); // they get new numbers
+        for mut pending in self.ready.take_all() {
+            if attempts_max.is_none() {
+                pending.job = pending.job.map(Job::without_suspicion);
             }
+            self.ready.push(pending);
         }
     }
 
-    /// The attempts of the message in `slot`, for the journal and the replicas. A last attempt
-    /// counts only once it has failed. Otherwise a restart would make dead letters of good jobs.
-    pub(crate) fn attempts_to_store(&self, slot: Slot, attempts: u16) -> u16 {
-        match (slot, self.attempts_max) {
-            (Slot::InFlight(id), Some(max)) if !self.in_flight.holds(id, NO_CONSUMER) => {
-                attempts_without_failure(attempts, max)
+    /// The job of the message in `slot`, as the journal and the replicas get it.
+    pub(crate) fn job_to_store(&self, slot: Slot, job: Option<Job>) -> Option<Job> {
+        match slot {
+            Slot::InFlight(id) if !self.in_flight.holds(id, NO_CONSUMER) => {
+                job.map(|job| job.interrupted(self.attempts_max))
             }
-            _ => attempts,
+            _ => job,
         }
     }
 
     /// Reports the attempts of a message that is not deferred to the replicas.
     pub(crate) fn report_attempts(&mut self, slot: Slot) {
         let Some(mut pending) = self.get_mut(slot).cloned() else { return };
-        pending.attempts = self.attempts_to_store(slot, pending.attempts);
+        pending.job = self.job_to_store(slot, pending.job);
         self.updates.note_attempts(&pending, 0);
+    }
+
+    /// Reports the attempts of a message for its copy at `position` in another chapter.
+    pub(crate) fn report_copy(&mut self, slot: Slot, log_id: LogId, position: Position) {
+        let due = self.due_at(slot).map_or(0, |due| due.wall());
+        let Some(pending) = self.get_mut(slot).cloned() else { return };
+        let job = self.job_to_store(slot, pending.job);
+        self.updates.note_attempts(&PendingMessage { log_id, position, job, ..pending }, due);
     }
 
     /// Takes out the ready and the deferred messages that `is_taken` selects.
@@ -243,33 +262,40 @@ impl PendingMessages {
         taken.into_iter().map(|pending| self.left(pending)).collect()
     }
 
-    /// Takes out the message in `slot`, if it is deferred without a lease, or in a key queue.
+    /// Takes out the message in `slot`, unless a worker has it.
     pub(crate) fn take_at(&mut self, slot: Slot) -> Option<PendingMessage> {
         let pending = match slot {
             _ if self.get_mut(slot)?.is_held => return None,
             Slot::Deferred(due, log_id, seq) => self.deferred.remove((due, log_id, seq))?.0,
             Slot::Behind(key, id, log_id) => self.key_queues.as_mut()?.take(key, id, log_id)?,
-            Slot::InFlight(_) | Slot::Ready(_) => return None,
+            Slot::Ready(number) => self.ready.take(number)?,
+            Slot::InFlight(_) => return None,
         };
         Some(self.left(pending))
     }
 
-    /// Takes out the ready messages with these numbers.
-    pub(crate) fn take_ready_among(&mut self, numbers: &BTreeSet<u64>) -> Vec<PendingMessage> {
-        let mut taken = Vec::new();
-        if numbers.is_empty() {
-            return taken;
+    /// Finds the pending message of a record. `wanted` is that record as a new message.
+    pub(crate) fn find(&mut self, wanted: &PendingMessage) -> Option<(Slot, PendingMessage)> {
+        let Location { log_id, position } = wanted.location();
+        let is_it = |it: &PendingMessage| it.log_id == log_id && it.position.seq == position.seq;
+        if !self.positions.may_have(log_id, position) {
+            return None;
         }
-        self.changes.write_all(); // the others get new numbers
-        let all = Vec::from_iter(self.ready.iter().map(|(number, _)| number));
-        for (number, pending) in all.into_iter().zip(self.ready.take_all()) {
-            if numbers.contains(&number) {
-                taken.push(self.left(pending));
-            } else {
-                self.ready.push(pending);
+
+        let deferred = self.deferred.find(log_id, position.seq);
+        let deferred = deferred.map(|(due, log_id, seq)| Slot::Deferred(due, log_id, seq));
+        let in_flight = Some(Slot::InFlight(wanted.id));
+        let behind = [wanted.key, UNKNOWN_KEY, UNREADABLE_KEY];
+        let behind = behind.map(|key| Slot::Behind(key, wanted.id, log_id));
+        for slot in deferred.into_iter().chain(in_flight).chain(behind) {
+            if let Some(pending) = self.get_mut(slot).filter(|it| is_it(it)) {
+                return Some((slot, pending.clone()));
             }
         }
-        taken
+
+        // Consumers keep these few, as a rule.
+        let (number, pending) = self.ready.iter().find(|(_, it)| is_it(it))?;
+        Some((Slot::Ready(number), pending.clone()))
     }
 
     /// Makes ready the messages deferred until `now` or before. Returns their number.
@@ -289,7 +315,7 @@ impl PendingMessages {
     pub(crate) fn due_retry(&self, now: Moment) -> Option<u64> {
         let due = self.deferred.after(None).take_while(|(_, due)| due.moment() <= now);
         let mut due = due.take(ENDED_MAX as usize).map(|(pending, _)| pending);
-        due.find(|pending| pending.attempts > 0).map(|pending| pending.id)
+        due.find(|pending| pending.attempts() > 0).map(|pending| pending.id)
     }
 
     /// When the first delay ends.
@@ -431,8 +457,8 @@ impl PendingMessages {
         if pending.body.is_none() {
             self.positions.add(pending.log_id, pending.position);
         }
-        if pending.attempts >= FAILING_ATTEMPTS_MIN && self.failing.len() < FAILING_MAX {
-            self.failing.insert(pending.id, pending.attempts);
+        if pending.attempts() >= FAILING_ATTEMPTS_MIN && self.failing.len() < FAILING_MAX {
+            self.failing.insert(pending.id, pending.attempts());
         }
     }
 
@@ -478,7 +504,7 @@ impl PendingMessages {
     pub(crate) fn sweep_changes(&mut self) {
         let mut slots = self.changes.take_slots();
         slots.retain(|&slot| self.get_mut(slot).is_some_and(|pending| !pending.is_saved));
-        if slots.len() > self.len() / 2 {
+        if slots.len() > (self.len() + self.changes.jumps()) / 2 {
             self.changes.write_all();
         } else {
             self.changes.put_slots(slots);

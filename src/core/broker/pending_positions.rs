@@ -49,6 +49,11 @@ impl PendingPositions {
         self.of(log_id).next().map(|bucket| bucket.first)
     }
 
+    /// Whether any pending message is at `position` or near it.
+    pub(crate) fn may_have(&self, log_id: LogId, position: Position) -> bool {
+        self.0.contains_key(&(log_id, position.offset / BUCKET_BYTES))
+    }
+
     /// The number of pending messages in a log.
     pub(crate) fn len(&self, log_id: LogId) -> u64 {
         self.of(log_id).map(|bucket| bucket.messages).sum()

@@ -557,11 +557,11 @@ impl<D: Disk> StoredTopic<D> {
             self.lock().forget_position(name, channel);
         }
 
+        self.lock().renumber_compacted(name, &mut known);
         let from = self.lock().search_from(name, &known);
         let mut searched = Searched::new(log, from, &known, now)?;
         let positions = self.lock().saved_positions(name);
-        let moved_max = self.lock().moved_max();
-        searched.catch_up(&known, &positions, moved_max, now)?;
+        searched.find_jobs(&known, &positions)?;
         let mut core = self.lock();
         let leases = std::mem::take(&mut known.leases);
         let created = core.add_chapter(name, searched, known, now, wakes)?;

@@ -35,6 +35,7 @@ pub(crate) mod repair;
 mod replays;
 pub(crate) mod replication;
 pub(crate) mod retention;
+pub(crate) mod returned;
 pub(crate) mod seek;
 pub(crate) mod stats;
 pub(crate) mod subscription;
@@ -264,7 +265,7 @@ impl<D: Disk> Topic<D> {
         if !self.gate.stores(now.mono) {
             return Err(PublishError::NotHome);
         }
-        if let Some(dedup) = self.dedup.as_mut().filter(|_| batch.has_keys()) {
+        if let Some(dedup) = self.dedup.as_mut().filter(|_| batch.may_have_repeats()) {
             dedup.drop_repeats(batch, now);
         }
         if self.limits.are_used() && !batch.is_empty() { self.check_limits(batch) } else { Ok(()) }
@@ -292,6 +293,9 @@ impl<D: Disk> Topic<D> {
             }
             let first_id = ids.reserve(batch.len() as u64, now.wall);
             let first = log.records.append(batch, first_id, IdSource::STEP, now.wall)?;
+            if !is_ephemeral {
+                log.index.add_batch(batch, first);
+            }
             if batch.has_deferred() {
                 log.deferred.extend(deferred(batch, id, first, is_ephemeral, now));
             }
@@ -300,6 +304,7 @@ impl<D: Disk> Topic<D> {
         self.keys.note_stored(batch);
         if let Some(dedup) = &mut self.dedup
             && self.keys.extractor().is_some()
+            && !batch.has_letters()
         {
             let source = log.chapter.as_ref().map(|chapter| chapter.name);
             let durable =
@@ -432,16 +437,14 @@ fn deferred(
             log_id,
             position: Position { seq, offset: first.offset + message.offset as u64 },
             id: message.id,
-            attempts: 0,
+            job: None,
             timestamp: message.timestamp,
             is_saved: false,
-            is_suspect: false,
-            crashes: 0,
             is_held: false,
-            body: keeps_bodies.then(|| message.body.into()),
+            body: keeps_bodies.then(|| Arc::new(message.body.into())),
             key: message.keys.key.unwrap_or(NO_KEY),
             turn: Turn::Waits,
-            bytes: 0,
+            bytes: message.bytes as u32,
         };
         DeferredPublish { pending, due: now.due(message.deliver_at, message.timestamp) }
     })

@@ -9,6 +9,7 @@ use grapevine_storage::{ChapterName, Disk, Lock, Log, LogId, Position, Record, S
 
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Due, Now};
+use crate::id_index::IdIndex;
 use crate::in_flight::PendingMessage;
 use crate::key_queues::NO_KEY;
 use crate::limits::{Head, Waiting};
@@ -56,6 +57,7 @@ pub(crate) struct TopicLog<D: Disk> {
     /// checkpoint. These records must stay until the journal has the new positions.
     pub(crate) unsaved: Option<Position>,
     pub(crate) retention: Retention,
+    pub(crate) index: IdIndex,
     /// This lock is held from the start of a sync until the log has its result. The operating
     /// system reports a failure only once, so a concurrent sync would seem to succeed.
     pub(crate) device: Arc<Lock<()>>,
@@ -77,6 +79,7 @@ impl<D: Disk> TopicLog<D> {
             emptying: Emptying::default(),
             unsaved: None,
             retention: Retention::default(),
+            index: IdIndex::default(),
             device: Arc::default(),
         }
     }
@@ -91,11 +94,6 @@ impl<D: Disk> TopicLog<D> {
     /// This node's role, if the log is a chapter.
     pub(crate) fn role(&self) -> Option<Role> {
         self.chapter.as_ref().map(|chapter| chapter.role)
-    }
-
-    /// Whether this is a compacted chapter of any writer. Its messages are not sorted by time.
-    pub(crate) fn is_compacted_chapter(&self) -> bool {
-        self.chapter.as_ref().is_some_and(ChapterInfo::is_compacted)
     }
 
     /// Whether a pause, or the lack of a channel, holds back the messages of this log.
@@ -263,7 +261,7 @@ impl<D: Disk> TopicLogs<D> {
             found = Some(StoredMessage { body: body.to_vec().into(), key, ..Default::default() });
         } else if let Some(log) = self.get_mut(pending.log_id) {
             log.records.read_one(pending.position, &mut |record| {
-                found = Some(record.message().compacted().into_owned());
+                found = Some(record.message().into_owned());
             })?;
         }
         let PendingMessage { id, timestamp, .. } = *pending;

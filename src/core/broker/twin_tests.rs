@@ -20,6 +20,7 @@ use node::Node;
 mod cases;
 mod compacted;
 mod damage;
+mod jobs;
 mod node;
 
 const SHORT_RUN: u64 = 25;

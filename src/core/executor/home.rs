@@ -265,7 +265,7 @@ impl<H: Host> Executor<'_, H> {
                 };
                 self.lease_in_flight(&topic, core, Moving::All, (now, wakes));
                 if by <= now.mono && core.has_in_flight() {
-                    core.recall_in_flight(wakes);
+                    core.recall_in_flight(now, wakes);
                 }
             });
             // What consumers have finished reaches the replicator before this report.

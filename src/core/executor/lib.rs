@@ -28,6 +28,7 @@
 //! | `home`, `dedup_ids` | the roles for topics with homes, and their ids on other nodes |
 //! | `late_repeats` | finishing late messages whose retries a home has stored |
 //! | `leases` | keeping running jobs with their workers while their messages move |
+//! | `job_request`, `job_rounds` | retrying and cancelling jobs, at one node and at all |
 //! | `disk_watch` | stepping down while the disk hangs or is full |
 //! | `drain`, `stop` | when a draining node is not needed any more, and the steps of a stop |
 //! | `export`, `export_schedule` | making chapters of unreplicated messages, and when |
@@ -48,6 +49,8 @@ mod export_schedule;
 mod home;
 mod host;
 
+mod job_request;
+mod job_rounds;
 mod late_repeats;
 mod leases;
 mod letters;
@@ -77,6 +80,10 @@ pub use export::{EXPORTS_AT_ONCE_MAX, ExportStep};
 pub use export_schedule::EXPORT_PERIOD;
 pub use grapevine_replication::HOME_MOVE_MAX;
 pub use host::{Host, HostedTopic, TopicFlags};
+pub use job_request::JobRequest;
+pub use job_rounds::{
+    DONE_CHAPTERS_MAX, JOB_ROUND_PAUSE, JobObstacle, JobOutcome, JobRounds, OWN_LOGS,
+};
 pub use load::ALIVE_PERIOD;
 pub use publish::TopicReplication;
 pub use repeats::Originals;

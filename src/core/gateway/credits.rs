@@ -396,26 +396,37 @@ impl Credits {
     /// Gives the free credits away, first to the node that has waited longest. After a visit in
     /// vain a busy node comes first, so that many idle nodes do not hold up a backlog.
     fn give(&mut self, fair: usize, was_in_vain: bool, now: Moment) {
-        let mut free = self.count.saturating_sub(self.credits_held());
-        if free == 0 {
+        if self.credits_held() >= self.count {
             return;
         }
         let mut order = Vec::from_iter(0..self.nodes.len());
         let key = |node: &Node| (!(was_in_vain && node.was_busy), node.visit);
         order.sort_by_key(|&index| key(&self.nodes[index]));
-        let rounds: [&dyn Fn(&Node) -> usize; 5] = [
-            &|node| usize::from(node.asks && !node.is_active(now)),
-            &|node| if node.is_active(now) { fair.saturating_sub(node.credits_held()) } else { 0 },
-            &|node| if node.asks { usize::MAX } else { 0 },
-            &|node| usize::from(node.open() == 0),
-            &|_| usize::MAX,
-        ];
-        for wanted in rounds {
-            let takers = order.iter().map(|&index| (index, wanted(&self.nodes[index])));
-            let takers = Vec::from_iter(takers.filter(|&(_, wanted)| wanted > 0));
-            for (done, &(index, wanted)) in takers.iter().enumerate() {
-                free -= self.raise(index, wanted.min(free.div_ceil(takers.len() - done)), now);
-            }
+
+        // A node that waits gets one credit first, or busy nodes would starve it.
+        self.hand_out(&order, now, |node| usize::from(node.asks && !node.is_active(now)));
+        // Busy nodes then fill up to their share.
+        let missing_share = |node: &Node| fair.saturating_sub(node.credits_held());
+        self.hand_out(
+            &order,
+            now,
+            |node| if node.is_active(now) { missing_share(node) } else { 0 },
+        );
+        // The nodes that ask take what is left, because only they are known to have messages.
+        self.hand_out(&order, now, |node| if node.asks { usize::MAX } else { 0 });
+        // An idle node with a credit delivers its next message without asking first.
+        self.hand_out(&order, now, |node| usize::from(node.open() == 0));
+        // A credit that stayed here would serve no message.
+        self.hand_out(&order, now, |_| usize::MAX);
+    }
+
+    /// Divides the free credits among the nodes in this `order`, up to what each one `wants`.
+    fn hand_out(&mut self, order: &[usize], now: Moment, wants: impl Fn(&Node) -> usize) {
+        let mut free = self.count.saturating_sub(self.credits_held());
+        let takers = order.iter().map(|&index| (index, wants(&self.nodes[index])));
+        let takers = Vec::from_iter(takers.filter(|&(_, wanted)| wanted > 0));
+        for (done, &(index, wanted)) in takers.iter().enumerate() {
+            free -= self.raise(index, wanted.min(free.div_ceil(takers.len() - done)), now);
         }
     }
 

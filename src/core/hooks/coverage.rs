@@ -135,6 +135,13 @@ pub const POINTS: &[&str] = &[
     "retries_inherited",
     "home_lacks_node",
     "home_regains_node",
+    // Jobs.
+    "failed_job_attached",
+    "compacted_chapter_attached",
+    "job_attached_late",
+    "messages_compacted",
+    "queue_measured",
+    "cancellation_overtaken",
     // Settings of the cluster.
     "channel_emptied_late",
     "deleted_queue_kept",
@@ -178,14 +185,16 @@ pub const SITES: &[&str] = &[
     "topic_busy",
 ];
 
-/// Each point has one bit in a `u128`.
-const _: () = assert!(POINTS.len() <= 128, "more points than flags");
+/// One bit for each point.
+type Flags = [u64; POINTS.len().div_ceil(64)];
+
+const NO_FLAGS: Flags = [0; _];
 
 thread_local! {
     static WATCH: Watch = const {
         Watch {
             is_on: Cell::new(false),
-            reached: Cell::new(0),
+            reached: Cell::new(NO_FLAGS),
             seed: Cell::new(0),
             threshold: Cell::new(0),
         }
@@ -196,7 +205,7 @@ thread_local! {
 #[derive(Clone)]
 struct Watch {
     is_on: Cell<bool>,
-    reached: Cell<u128>,
+    reached: Cell<Flags>,
     /// Seed of the deviations; differs between runs.
     seed: Cell<u64>,
     /// A site deviates if a 32-bit draw is below this; 0: never.
@@ -205,7 +214,7 @@ struct Watch {
 
 /// Points that were reached.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Reached(u128);
+pub struct Reached(Flags);
 
 impl Reached {
     /// Their names, in the order of [`POINTS`].
@@ -213,7 +222,7 @@ impl Reached {
         POINTS
             .iter()
             .enumerate()
-            .filter(move |(at, _)| self.0 >> at & 1 == 1)
+            .filter(move |(at, _)| self.0[at / 64] >> (at % 64) & 1 == 1)
             .map(|(_, name)| *name)
     }
 }
@@ -238,7 +247,7 @@ pub fn watch<T>(deviation: f64, seed: u64, what: impl FnOnce() -> T) -> (T, Reac
     let _outer = Outer(WATCH.with(Watch::clone));
     WATCH.with(|watch| {
         watch.is_on.set(true);
-        watch.reached.set(0);
+        watch.reached.set(NO_FLAGS);
         watch.seed.set(seed);
         watch.threshold.set((deviation.clamp(0.0, 1.0) * (1_u64 << 32) as f64) as u64);
     });
@@ -292,7 +301,9 @@ const fn is_equal(a: &str, b: &str) -> bool {
 pub fn reach(point: usize) {
     WATCH.with(|watch| {
         if watch.is_on.get() {
-            watch.reached.set(watch.reached.get() | 1 << point);
+            let mut reached = watch.reached.get();
+            reached[point / 64] |= 1 << (point % 64);
+            watch.reached.set(reached);
         }
     });
 }

@@ -390,6 +390,16 @@ mutants! {
         "a replica that restarts forgets the attempts and delays of failed jobs",
     W07 FailoverGetsNoAttemptsFromReplicas Everything
         "a new home that has had no replica gets the jobs without their attempts",
+    W08 CancelledBytesCount Everything
+        "cancelled and deferred jobs count towards max_bytes, so that good jobs are dropped",
+    W09 ReplaysCompactedCopies Everything
+        "a replay delivers the copies in a compacted chapter, once that has moved to another node",
+    W10 FailoverSparesOlderJobs Everything
+        "after a move, the jobs before a cancelled one no longer expire",
+    W11 LeaseMatchesAnyTimestamp Everything
+        "the answer to a lease finishes another node's job with the same id",
+    W12 ReplacedHomeConfirms Everything
+        "a home that has stood still confirms the cancellation of a job that its successor has run",
 
     F01 ViewDropsSharedChannel Fleet
         "a channel leaves /lookup when one of its nodes deletes it, although others have it",

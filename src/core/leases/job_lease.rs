@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
+use crate::wire_fields::WireFields;
+
 /// How long a message is held beyond its deadline, because a touch may be on its way.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -77,6 +79,7 @@ pub enum Owner {
 }
 
 /// A lease between two processes. Its times are milliseconds from now, because clocks differ.
+/// `wire_fields.rs` names the numbers.
 pub type WireLease = [u64; 11];
 
 /// A worker's right to one job. Its state only grows, so states may arrive twice and in any order.
@@ -84,7 +87,7 @@ pub type WireLease = [u64; 11];
 pub struct JobLease {
     id: u64,
     /// When the message was published. Two nodes may give out the same id, but hardly in the same
-    /// nanosecond. `None`: the state comes from a gateway, or from release 0.5.0.
+    /// nanosecond. `None`: the state comes from a standalone gateway, or from release 0.5.0.
     timestamp: Option<i64>,
     serial: u32,
     attempts: u16,
@@ -218,8 +221,7 @@ impl JobLease {
         }
     }
 
-    /// The lease for another process, without its timestamp. The order of the numbers and their
-    /// meaning must not change.
+    /// The lease for another process, without its timestamp.
     pub fn encode(&self, now: Moment) -> WireLease {
         let ms = |time: Duration| time.min(TIME_MAX).as_millis() as u64;
         let (kind, delay) = match self.outcome {
@@ -236,25 +238,37 @@ impl JobLease {
             Owner::Node { id, epoch } => (id, epoch),
             Owner::Unknown | Owner::Here => (0, 0),
         };
-        [
-            self.id,
-            self.serial.into(),
-            self.attempts.into(),
-            ms(self.deadlines.next.since(now)),
-            ms(self.deadlines.latest.since(now)),
-            ms(self.deadlines.timeout),
+        let fields = WireFields {
+            id: self.id,
+            serial: self.serial.into(),
+            attempts: self.attempts.into(),
+            next: ms(self.deadlines.next.since(now)),
+            latest: ms(self.deadlines.latest.since(now)),
+            timeout: ms(self.deadlines.timeout),
             kind,
             delay,
-            self.is_applied.into(),
+            is_applied: self.is_applied.into(),
             owner,
             epoch,
-        ]
+        };
+        fields.numbers()
     }
 
     /// Reads what [`encode`](Self::encode) wrote. Returns `None` for anything else.
     pub fn decode(numbers: WireLease, now: Moment) -> Option<Self> {
-        let [id, serial, attempts, next, latest, timeout, kind, delay, is_applied, owner, epoch] =
-            numbers;
+        let WireFields {
+            id,
+            serial,
+            attempts,
+            next,
+            latest,
+            timeout,
+            kind,
+            delay,
+            is_applied,
+            owner,
+            epoch,
+        } = WireFields::of(numbers);
         let time = |ms| Some(Duration::from_millis(ms)).filter(|time| *time <= TIME_MAX);
         let outcome = match kind {
             0 => None,

@@ -15,6 +15,7 @@
 
 mod job_lease;
 mod table;
+mod wire_fields;
 mod worker_leases;
 
 pub use job_lease::{Answer, Deadlines, Disconnect, JobLease, Outcome, Owner, WireLease};

@@ -134,6 +134,21 @@ pub(crate) enum Payload<'a> {
     /// In place of `Leases` for nodes with [`JOBS_REVISION`]: each state with the
     /// timestamp of its message.
     TimedLeases { channel: &'a str, leases: Vec<(WireLease, Option<i64>)> },
+    /// The sender waits until the receiver's file has the state that it has now. Only for nodes
+    /// with the same revision.
+    SaveRequest(u64),
+    /// The answer to that.
+    SaveAnswer(SaveAnswer),
+}
+
+/// The content of a [`Payload::SaveAnswer`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
+pub(crate) struct SaveAnswer {
+    /// The number of the last request that it covers.
+    pub(crate) request: u64,
+    pub(crate) has_replica: bool,
+    /// Whether the sender has become the primary without a handover.
+    pub(crate) has_taken_over: bool,
 }
 
 /// The content of a [`Payload::Rebuilds`].

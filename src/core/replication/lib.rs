@@ -128,5 +128,6 @@ pub use forward::{Arrival, FORWARD_WAIT_MAX, Forward, ForwardAnswer, ForwardStep
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapters};
 pub use home_role::{HomeChange, HomeProgress, HomeReport, HomeRole, PendingAction, Route};
 pub use replicator::Replicator;
-pub use replicator::confirmation::{Confirmation, Primaries};
+pub use replicator::confirmation::{Confirmation, Confirmed};
+pub use replicator::primaries::Primaries;
 pub use salvage::{SalvageFiles, SalvageJob, SalvageRest, Salvaged};

@@ -44,7 +44,8 @@ mod liveness;
 mod model_tests;
 pub(crate) mod output_queue;
 mod placement;
-pub(crate) mod primary;
+pub(crate) mod primaries;
+mod primary;
 pub(crate) mod publish;
 mod rebuilt;
 pub(crate) mod receive;
@@ -152,6 +153,10 @@ pub struct Replicator {
     chapters_begun: u32,
     /// The version of the last [`Output::Save`].
     last_save: u64,
+    /// The number of the last [`Payload::SaveRequest`](crate::frame::Payload::SaveRequest).
+    last_save_request: u64,
+    /// How often another node has taken over a chapter of which this one was the primary.
+    depositions: u64,
     outputs: OutputQueue,
     bundles: Bundles,
     metrics: Metrics,
@@ -206,6 +211,8 @@ impl Replicator {
             is_drained: false,
             chapters_begun: 0,
             last_save: 0,
+            last_save_request: 0,
+            depositions: 0,
             outputs: OutputQueue::default(),
             bundles: Bundles::default(),
             metrics: Metrics::default(),
@@ -270,8 +277,9 @@ impl Replicator {
             Input::Written { chapter, from, end, is_written } => {
                 self.written(now, chapter, from, end, is_written);
             }
-            Input::Saved { chapter, version, is_saved: true } => self.saved(now, chapter, version),
-            Input::Saved { chapter, is_saved: false, .. } => self.not_saved(now, chapter),
+            Input::Saved { chapter, version, is_saved } => {
+                self.end_save(now, chapter, version, is_saved)
+            }
             Input::DeliveryFailed(chapter) => self.replicas[chapter].note_failed_delivery(now),
             Input::RetryDelivery(chapter) => self.retry_delivery(now, chapter),
             Input::DeliveryStarted(chapter) => self.delivery_started(chapter),

@@ -21,6 +21,7 @@ pub struct Batch {
     is_stored: bool,
     is_divisible: bool,
     is_exempt: bool,
+    has_letters: bool,
     has_keys: bool,
     /// The indexes that repeats had among all messages, ascending.
     repeats: Vec<usize>,
@@ -140,13 +141,30 @@ impl Batch {
             let (prefix, body, _) = header.split(self.buffer.get(offset + HEADER_BYTES..next)?);
             let Header { id, timestamp, deliver_at, .. } = header;
             let keys = MessageKeys::decode(prefix);
-            Some(BatchedMessage { index, offset, id, timestamp, deliver_at, body, keys })
+            let bytes = next - offset;
+            Some(BatchedMessage { index, offset, bytes, id, timestamp, deliver_at, body, keys })
         })
     }
 
     /// Whether any message has a key or the publisher's id.
     pub fn has_keys(&self) -> bool {
         self.has_keys
+    }
+
+    /// Whether any message may be a repeat for the policy `once`.
+    pub fn may_have_repeats(&self) -> bool {
+        self.has_keys && !self.has_letters
+    }
+
+    /// Whether it has dead letters. Their dedup ids are those of other publishes, and only serve to
+    /// find them after their return.
+    pub fn has_letters(&self) -> bool {
+        self.has_letters
+    }
+
+    /// Says that it has dead letters.
+    pub fn mark_letters(&mut self) {
+        self.has_letters = true;
     }
 
     /// Takes out the new messages at these indexes, which are ascending.
@@ -177,8 +195,9 @@ impl Batch {
 
     /// Keeps the messages for which `keys` returns some.
     fn rebuild(&mut self, keys: impl Fn(&BatchedMessage<'_>) -> Option<MessageKeys>) {
-        let Self { is_divisible, is_exempt, .. } = *self;
-        let mut new = Self { is_divisible, is_exempt, ..Self::with_capacity(self.bytes()) };
+        let Self { is_divisible, is_exempt, has_letters, .. } = *self;
+        let mut new =
+            Self { is_divisible, is_exempt, has_letters, ..Self::with_capacity(self.bytes()) };
         for message in self.messages() {
             if let Some(keys) = keys(&message) {
                 new.push_with_keys(message.body, message.deliver_at, keys);
@@ -240,6 +259,7 @@ impl Batch {
         self.is_stored = false;
         self.is_divisible = false;
         self.is_exempt = false;
+        self.has_letters = false;
         self.has_keys = false;
         self.repeats.clear();
         self.repeated_ids.clear();
@@ -277,6 +297,8 @@ pub struct BatchedMessage<'a> {
     pub index: usize,
     /// Bytes of the batch before it.
     pub offset: usize,
+    /// The size of its record.
+    pub bytes: usize,
     /// Message id.
     pub id: u64,
     /// When it was published, wall clock, in nanoseconds since 1970.

@@ -151,8 +151,8 @@ pub use rewrite::{Rewrite, Rewritten};
 pub use run::Span;
 pub use salvage::{Salvage, has_records, readable_records};
 pub use saved::{
-    ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedChapter, SavedCursor,
-    SavedMessage, SavedPosition, SavedTopic,
+    ChannelEntry, Flaw, Found, FoundChannel, Frame, JUMPS_REPEATED_MAX, Jump, SavedChannel,
+    SavedChapter, SavedCursor, SavedMessage, SavedPosition, SavedTopic,
 };
 pub use segment::SegmentInfo;
 pub use small_files::{SharedText, SmallFile, SmallFiles};

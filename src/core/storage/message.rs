@@ -19,7 +19,8 @@ pub struct StoredMessage<'a> {
     pub deliver_at: i64,
     /// The message itself.
     pub body: Cow<'a, [u8]>,
-    /// Where a dead letter comes from. Empty for all other messages.
+    /// JSON that says where a dead letter comes from, or when it was returned. Empty for all other
+    /// messages.
     pub origin: Cow<'a, [u8]>,
     /// The hash of its ordering key.
     pub key: Option<u32>,
@@ -28,23 +29,12 @@ pub struct StoredMessage<'a> {
 }
 
 impl StoredMessage<'_> {
-    /// The message as it is stored a second time, as a dead letter or after its return.
+    /// The message as it is stored a second time, as a dead letter.
     ///
-    /// Its dedup id and its origin stay behind. They describe the publish that put it in its old
-    /// log, and a dedup id would make the new record a repeat of the old one.
+    /// Its origin stays behind. It keeps its dedup id, by which its publisher can find it after a
+    /// return.
     pub fn moved(&self) -> StoredMessage<'_> {
-        StoredMessage {
-            body: Cow::Borrowed(&self.body),
-            origin: Cow::default(),
-            dedup_id: None,
-            ..*self
-        }
-    }
-
-    /// The message as a compacted log stores it. It keeps its dedup id, by which its publisher can
-    /// find it. That renews no window, because it keeps its timestamp too.
-    pub fn compacted(&self) -> StoredMessage<'_> {
-        StoredMessage { dedup_id: self.dedup_id, ..self.moved() }
+        StoredMessage { body: Cow::Borrowed(&self.body), origin: Cow::default(), ..*self }
     }
 
     /// The message with its own copy of all bytes.

@@ -116,6 +116,11 @@ impl ReplayMark {
         Self { channel_hash: xxhash_rust::xxh3::xxh3_64(channel.as_bytes()), requested_at }
     }
 
+    /// The wall time of the request, in nanoseconds.
+    pub const fn requested_at(self) -> i64 {
+        self.requested_at
+    }
+
     /// Whether it marks a replay of `channel`.
     pub fn is_of(self, channel: &str) -> bool {
         self == Self::new(channel, self.requested_at)

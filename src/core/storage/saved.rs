@@ -65,6 +65,10 @@ pub struct SavedCursor {
     pub jumps: Vec<Jump>,
 }
 
+/// Each frame repeats all jumps of a cursor that has at most this many. Otherwise a frame with only
+/// the changes has the jumps that are new or longer.
+pub const JUMPS_REPEATED_MAX: usize = 1_000;
+
 /// When `next` reaches seq `at`, reading continues at `to`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Jump {
@@ -105,7 +109,8 @@ pub struct SavedChannel {
 /// A channel in a frame.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ChannelEntry {
-    /// Its state. With `left`, it has only the pending messages that are new or have changed.
+    /// Its state. With `left`, it has only the pending messages that are new or have changed, and its
+    /// jumps are added to the earlier ones.
     pub state: SavedChannel,
     /// The logs and seqs of messages that are finished or have changed. `None`: `state` is whole.
     pub left: Option<Vec<(LogId, u64)>>,

@@ -29,7 +29,7 @@ use self::leg::Leg;
 use self::open::{Event, SubAnswers};
 use super::directory::OWN;
 use super::metrics::GaugeShare;
-use super::words::{END_ISOLATION, ISOLATE, lease_in};
+use super::words::{END_ISOLATION, ISOLATE, lease_in, timestamp_in};
 use super::{ClientDialer, Gateway, Purpose};
 use crate::Topic;
 use crate::client::Client;
@@ -366,8 +366,11 @@ impl Legs {
                     END_ISOLATION => self.in_flight_table.set_isolated(id, false),
                     frame::CLOSE_WAIT => leg.note_closed(),
                     words => {
-                        if let Some(lease) = lease_in(words, now) {
+                        if let Some(timestamp) = timestamp_in(words) {
+                            leg.note_lease_timestamp(timestamp);
+                        } else if let Some(lease) = lease_in(words, now) {
                             leg.note_message(now);
+                            let lease = lease.with_timestamp(leg.take_lease_timestamp());
                             self.in_flight_table.leased(id, lease, now);
                         }
                     }

@@ -58,6 +58,17 @@ pub(crate) fn lease_in(words: &[u8], now: Moment) -> Option<JobLease> {
     JobLease::decode(numbers.try_into().ok()?, now)
 }
 
+/// The response before a lease: the timestamp of its message. Release 0.5.0 would refuse a lease
+/// with one more number.
+pub(crate) fn of_timestamp(timestamp: i64) -> String {
+    format!("timestamp={timestamp}")
+}
+
+/// Reads the word of [`of_timestamp`].
+pub(crate) fn timestamp_in(words: &[u8]) -> Option<i64> {
+    str::from_utf8(words).ok()?.strip_prefix("timestamp=")?.parse().ok()
+}
+
 /// After `NOP`: the gateway has taken the lease of this message over.
 pub(crate) fn of_taken_lease(id: MessageId) -> String {
     format!("leased={id}")
@@ -82,6 +93,7 @@ mod tests {
         {
             assert_eq!(lease_in(word.as_bytes(), Moment(7)), None, "{word}");
         }
+        assert_eq!(timestamp_in(of_timestamp(i64::MIN).as_bytes()), Some(i64::MIN));
         let id = MessageId::from_u64(0xabc);
         assert_eq!(taken_lease_in(of_taken_lease(id).as_bytes()), Some(id));
     }

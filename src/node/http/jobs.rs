@@ -2,18 +2,20 @@
 //!
 //! With the parameter `search` they work in turns, as a peek does.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use grapevine_broker::{JobAction, JobChange, JobFilter, LISTED_JOBS_MAX};
+use grapevine_executor::{DONE_CHAPTERS_MAX, JobOutcome, OWN_LOGS};
 use grapevine_http::{Api, ApiError, Outcome, Query, Routes, SingleValued, json};
-use grapevine_protocol::{ChannelName, MessageId, TopicName};
+use grapevine_protocol::{MessageId, TopicName};
 use grapevine_remote::jobs::{JobView, JobsDocument};
-use grapevine_storage::ChapterName;
-use http::Method;
 use http::request::Parts;
+use http::{Method, StatusCode};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::error;
 
 use super::peek::paused::Paused;
@@ -27,7 +29,12 @@ use crate::topic::job_changes::RunningChange;
 const RETRY_PATH: &str = "/channel/retry";
 pub(super) const PATHS: [&str; 2] = [RETRY_PATH, "/channel/cancel"];
 
-const PARAMETERS: [&str; 5] = ["topic", "channel", "id", "contains", "search"];
+const PARAMETERS: [&str; 6] = ["topic", "channel", "id", "contains", "search", "done"];
+
+/// How often a change looks whether the replicas have answered.
+const CONFIRM_CHECK_PERIOD: Duration = Duration::from_millis(1);
+
+const AMBIGUOUS_ID: ApiError = ApiError { status: StatusCode::CONFLICT, code: "AMBIGUOUS_ID" };
 
 /// Each change has a list of its channel's pending messages.
 static PERMITS: Semaphore = Semaphore::const_new(SEARCHES_MAX);
@@ -40,9 +47,9 @@ struct Changes {
 /// A change and its request.
 pub(super) struct Running {
     running: RunningChange,
-    is_dry_run: bool,
     lacks_channel: bool,
-    _permit: SemaphorePermit<'static>,
+    /// `None` while it only waits for the replicas.
+    permit: Option<SemaphorePermit<'static>>,
 }
 
 pub(super) fn api(node: Arc<Node>) -> Api {
@@ -61,6 +68,8 @@ pub(super) fn reason(path: &str, code: &str) -> Option<String> {
         "NEEDS_FILTER" => "give id or contains; /channel/empty drops all messages".into(),
         "EMPTY_FILTER" => "contains takes a text of at least one byte".into(),
         "TOO_MANY_IDS" => format!("a request may name {LISTED_JOBS_MAX} ids"),
+        "TOO_MANY_CHAPTERS" => format!("done may name {DONE_CHAPTERS_MAX} chapters"),
+        "AMBIGUOUS_ID" => "two different jobs have this id; add contains to select one".into(),
         "UNKNOWN_ARG" => format!("the parameters are {}", PARAMETERS.join(", ")),
         _ => return peek::reason(path, code),
     })
@@ -78,8 +87,8 @@ async fn answer(State(all): State<Arc<Changes>>, query: Query, request: Parts) -
 
     let running = match query.first("search") {
         None | Some("new") => {
-            let begun = Running::begin(&all.node, (&topic, channel), action, filter, is_dry_run);
-            match begun.await {
+            let change = without_done(JobChange::new(channel, action, filter, is_dry_run), &query)?;
+            match Running::begin(&all.node, &topic, change).await {
                 Ok(running) => running,
                 Err(error) => return Ok(json(&without_queue(&all.node, &topic, error)?)),
             }
@@ -110,26 +119,36 @@ fn filter_of(query: &Query) -> Result<JobFilter, ApiError> {
     Ok(JobFilter::new(ids, peek::body_filter(query)))
 }
 
+/// Leaves out the chapters that an earlier round of the same request has changed.
+fn without_done(change: JobChange, query: &Query) -> Result<JobChange, ApiError> {
+    let Some(done) = query.first("done") else { return Ok(change) };
+    let done = BTreeSet::from_iter(done.split(',').map(str::to_owned));
+    if done.len() > DONE_CHAPTERS_MAX {
+        return Err(ApiError::bad_request("TOO_MANY_CHAPTERS"));
+    }
+    Ok(change.without(move |chapter| match chapter {
+        Some(name) => done.contains(&name.to_string()),
+        None => done.contains(OWN_LOGS),
+    }))
+}
+
 impl Running {
     /// Begins a change, as soon as there are fewer than [`SEARCHES_MAX`].
     pub(super) async fn begin(
         node: &Node,
-        (name, channel): (&TopicName, ChannelName),
-        action: JobAction,
-        filter: JobFilter,
-        is_dry_run: bool,
+        name: &TopicName,
+        change: JobChange,
     ) -> Result<Self, ApiError> {
         let permit = PERMITS.acquire().await.map_err(|_| EXITING)?;
         let topic = node.registry.existing_topic(name).ok_or(TOPIC_NOT_FOUND)?;
         topic.unlocked().await;
-        let change = JobChange::new(channel.clone(), action, filter, is_dry_run);
         let running = RunningChange::new(Arc::clone(&topic), change);
         // This comes second, because a chapter that is added brings its channels.
-        let lacks_channel = !topic.channels().contains(&channel);
-        if lacks_channel && running.unfinished_chapters().next().is_none() {
+        let lacks_channel = !topic.channels().contains(running.request().change().channel());
+        if lacks_channel && !running.request().has_unfinished_chapters() {
             return Err(CHANNEL_NOT_FOUND);
         }
-        Ok(Self { running, is_dry_run, lacks_channel, _permit: permit })
+        Ok(Self { running, lacks_channel, permit: Some(permit) })
     }
 
     /// Works until that time, or to the end. Returns the result so far, and itself if work is left.
@@ -137,19 +156,25 @@ impl Running {
         mut self,
         until: Option<Instant>,
     ) -> Result<(JobsDocument, Option<Self>), ApiError> {
-        while !self.running.change().is_over() {
-            if until.is_some_and(|until| Instant::now() >= until) {
-                return Ok((counts_of(self.running.change()), Some(self)));
+        loop {
+            if self.running.request().needs_step() {
+                self.running = self.running.step().await.map_err(failed)?;
+            } else if self.running.request().change().is_ambiguous() {
+                return Err(AMBIGUOUS_ID);
+            } else if let Some(outcome) = self.running.outcome() {
+                return Ok((self.document(outcome), None));
+            } else {
+                self.permit = None;
+                sleep(CONFIRM_CHECK_PERIOD).await;
             }
-            self.running = self.running.step().await.map_err(failed)?;
+            if until.is_some_and(|until| Instant::now() >= until) {
+                return Ok((counts_of(self.running.request().change()), Some(self)));
+            }
         }
+    }
 
-        if !self.is_dry_run {
-            self.running.log();
-        }
-        let change = self.running.change();
-        // A repeated request finds nothing, but must still confirm what the first one did.
-        let is_confirmed = self.is_dry_run || self.running.confirm().await.map_err(failed)?;
+    fn document(&self, outcome: JobOutcome) -> JobsDocument {
+        let change = self.running.request().change();
         let jobs = change.listed().iter().map(|(state, seen)| JobView {
             id: MessageId::from_u64(seen.id).to_string(),
             state: STATES[*state as usize].0.to_owned(),
@@ -157,16 +182,8 @@ impl Running {
             timestamp: seen.timestamp,
             due: seen.due,
         });
-        let complete = is_confirmed && self.running.has_reached_all();
-        let document = JobsDocument {
-            jobs: jobs.collect(),
-            complete,
-            lacks_channel: self.lacks_channel,
-            searched_chapters: names(self.running.searched_chapters()),
-            unfinished_chapters: names(self.running.unfinished_chapters()),
-            ..counts_of(change)
-        };
-        Ok((document, None))
+        let counts = counts_of(change).with_outcome(outcome);
+        JobsDocument { jobs: jobs.collect(), lacks_channel: self.lacks_channel, ..counts }
     }
 }
 
@@ -176,22 +193,8 @@ pub(super) fn without_queue(
     name: &TopicName,
     error: ApiError,
 ) -> Result<JobsDocument, ApiError> {
-    let primaries = node.registry.replication().lock().core.primaries_of(name);
-    let lacking = JobsDocument { lacks_channel: true, ..JobsDocument::default() };
-    let Some(primaries) = primaries else { return Ok(lacking) };
-    if primaries.unfinished().is_empty() {
-        return Err(error);
-    }
-    Ok(JobsDocument {
-        complete: true,
-        searched_chapters: names(&primaries.searchable(|_| false)),
-        unfinished_chapters: names(primaries.unfinished()),
-        ..lacking
-    })
-}
-
-fn names<'a>(chapters: impl IntoIterator<Item = &'a ChapterName>) -> Vec<String> {
-    chapters.into_iter().map(ToString::to_string).collect()
+    let outcome = node.registry.executor().job_outcome_without_queue(name).ok_or(error)?;
+    Ok(JobsDocument { lacks_channel: true, ..JobsDocument::default() }.with_outcome(outcome))
 }
 
 fn counts_of(change: &JobChange) -> JobsDocument {

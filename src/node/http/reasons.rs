@@ -102,6 +102,10 @@ pub(super) fn of_consumer(options: &Options, code: &str) -> Option<String> {
             "only a take or a touch takes timeout: a time with a unit, such as 30s, from 1ms to {}",
             timeout_max()
         ),
+        "AMBIGUOUS_ID" => "two running messages have this id; add the timestamp of yours".into(),
+        "INVALID_ARG_TIMESTAMP" => {
+            "timestamp takes that of the message, in Unix nanoseconds".into()
+        }
         "TIMEOUT_TOO_LONG" => format!("a timeout must end within {} of the take", timeout_max()),
         "INVALID_ARG_WAIT" => {
             format!("wait takes a time with a unit, from 0 to {}s", WAIT_MAX.as_secs())

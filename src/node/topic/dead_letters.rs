@@ -62,8 +62,9 @@ impl<'a> DeadLetters<'a> {
         self.topic.with(|core, _, _| core.dead_letters())
     }
 
-    pub(crate) fn is_in_flight(self, channel: &str, id: u64) -> bool {
-        self.topic.core.lock().attempts(channel, id).is_some()
+    /// See [`grapevine_broker::Topic::running_timestamps`].
+    pub(crate) fn running_timestamps(self, channel: &str, id: u64) -> Vec<i64> {
+        self.topic.core.lock().running_timestamps(channel, id)
     }
 
     /// Sets a message aside as a dead letter, if it is in flight. Returns whether it is.
@@ -142,6 +143,7 @@ impl<'a> DeadLetters<'a> {
     ///
     /// As [`Topic::publish`].
     pub(crate) async fn store(self, letters: &mut Batch) -> Result<(), StoreError> {
+        letters.mark_letters();
         let topic = self.topic;
         let publisher = Publisher::new(topic);
         let destination = if topic.replication.wants_replicas() {

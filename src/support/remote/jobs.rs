@@ -1,14 +1,13 @@
 //! Retries or cancels jobs at all nodes.
 //!
-//! A job that moves between two nodes may be seen by neither. So each node names the chapters
-//! that it has searched, and those in which it knows of jobs. The request is repeated until they
-//! match.
+//! [`JobRounds`] decides when the request is repeated. This module sends it, and adds up the answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use grapevine_broker::JobAction;
+use grapevine_executor::{JOB_ROUND_PAUSE, JobObstacle, JobOutcome, JobRounds};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +18,8 @@ use crate::servers::{Servers, Unanswered, escaped};
 /// For how long a request is repeated. A failover takes less.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(30);
 
-const REPEAT_PAUSE: Duration = Duration::from_millis(500);
+/// For each node, the chapters that it leaves out.
+type Done = BTreeMap<String, BTreeSet<String>>;
 
 /// A job as it was before the change.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -51,6 +51,9 @@ pub struct JobsDocument {
     pub jobs: Vec<JobView>,
     /// Whether the node has seen all its jobs, and its replicas have confirmed the change.
     pub complete: bool,
+    /// Whether it has cancelled jobs that another node may still run, or may have run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_still_run: bool,
     /// Whether the node has only replicas or other channels of the topic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_channel: bool,
@@ -60,6 +63,9 @@ pub struct JobsDocument {
     /// The chapters in which it knows of unfinished messages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unfinished_chapters: Vec<String>,
+    /// What a repeat of the request can leave out, with the parameter `done`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub done: Vec<String>,
     /// The messages that it has looked at.
     pub searched: u64,
     /// The messages to look at.
@@ -69,18 +75,45 @@ pub struct JobsDocument {
     pub search: String,
 }
 
+impl JobsDocument {
+    /// The same answer with this outcome.
+    #[must_use]
+    pub fn with_outcome(self, outcome: JobOutcome) -> Self {
+        let JobOutcome { is_complete, may_still_run, searched, unfinished, done } = outcome;
+        Self {
+            complete: is_complete,
+            may_still_run,
+            searched_chapters: searched,
+            unfinished_chapters: unfinished,
+            done,
+            ..self
+        }
+    }
+
+    fn outcome(&self) -> JobOutcome {
+        JobOutcome {
+            is_complete: self.complete,
+            may_still_run: self.may_still_run,
+            searched: self.searched_chapters.clone(),
+            unfinished: self.unfinished_chapters.clone(),
+            done: self.done.clone(),
+        }
+    }
+}
+
 /// A retry or a cancellation for the whole cluster.
 #[derive(Clone, Debug)]
 pub struct JobsRequest {
     servers: Servers,
     nodes: Vec<String>,
+    action: JobAction,
     path: String,
 }
 
 impl JobsRequest {
     /// `query` has the topic, the channel and the filter.
     pub fn new(servers: Servers, nodes: Vec<String>, action: JobAction, query: &str) -> Self {
-        Self { servers, nodes, path: format!("/channel/{}?{query}", action.name()) }
+        Self { servers, nodes, action, path: format!("/channel/{}?{query}", action.name()) }
     }
 
     /// Counts the jobs.
@@ -88,22 +121,30 @@ impl JobsRequest {
         let deadline = Instant::now() + MOVE_TIME_MAX;
         loop {
             let mut result = JobsResult::default();
-            result.add(self.at_all_nodes(true, progress).await);
-            if !result.is_worth_repeating || Instant::now() >= deadline {
+            result.add(self.at_all_nodes(true, Done::new(), progress).await);
+            if !result.rounds.is_worth_repeating() || Instant::now() >= deadline {
                 return result;
             }
-            sleep(REPEAT_PAUSE).await;
+            sleep(JOB_ROUND_PAUSE).await;
         }
     }
 
     /// Changes the jobs.
     pub async fn make(&self, progress: &Arc<Progress>) -> JobsResult {
-        let round = |is_repeat| async move {
-            // This waits for the end of the move. Each repeated retry could use up an attempt.
-            if is_repeat {
-                self.count(progress).await;
+        let names_ids = self.path.split(['?', '&']).any(|it| it.starts_with("id=") && it != "id=");
+        if self.action == JobAction::Cancel && names_ids {
+            let found = self.count(progress).await;
+            if let Some(failure) = found.ambiguous_id() {
+                return JobsResult { failures: vec![failure], ..JobsResult::default() };
             }
-            self.at_all_nodes(false, progress).await
+        }
+
+        let round = |rounds: &JobRounds<String>| {
+            // A cancellation looks everywhere again, because a running job may have failed since.
+            let is_retry = self.action == JobAction::Retry;
+            let nodes = self.nodes.iter().filter(|_| is_retry);
+            let done = nodes.map(|node| (node.clone(), rounds.done_for(node))).collect();
+            self.at_all_nodes(false, done, progress)
         };
         JobsResult::gather(MOVE_TIME_MAX, round).await
     }
@@ -111,10 +152,14 @@ impl JobsRequest {
     async fn at_all_nodes(
         &self,
         is_dry_run: bool,
+        done: Done,
         progress: &Arc<Progress>,
     ) -> Replies<JobsDocument> {
         side_by_side(&self.nodes, Timeout::Full, |node| {
-            let Self { servers, path, .. } = self.clone();
+            let Self { servers, mut path, .. } = self.clone();
+            if let Some(done) = done.get(&node).filter(|done| !done.is_empty()) {
+                path += &format!("&done={}", escaped(&Vec::from_iter(done.clone()).join(",")));
+            }
             let progress = Arc::clone(progress);
             async move {
                 let mut last = JobsDocument { search: "new".to_owned(), ..JobsDocument::default() };
@@ -139,43 +184,42 @@ impl JobsRequest {
 pub struct JobsResult {
     nodes: BTreeMap<String, JobsDocument>,
     failures: Vec<Unanswered>,
-    is_worth_repeating: bool,
+    rounds: JobRounds<String>,
 }
 
 impl JobsResult {
-    /// Repeats a `round` of requests until no job is moving. Its argument says whether it is a
-    /// repeat.
-    pub async fn gather<F>(time_max: Duration, round: impl Fn(bool) -> F) -> Self
+    /// Repeats a `round` of requests until no job is moving.
+    pub async fn gather<F>(time_max: Duration, round: impl Fn(&JobRounds<String>) -> F) -> Self
     where
         F: Future<Output = Replies<JobsDocument>>,
     {
         let mut result = Self::default();
-        result.add(round(false).await);
         let deadline = Instant::now() + time_max;
-        while result.is_worth_repeating && Instant::now() < deadline {
-            sleep(REPEAT_PAUSE).await;
-            result.add(round(true).await);
+        loop {
+            let replies = round(&result.rounds).await;
+            result.add(replies);
+            if !result.rounds.is_worth_repeating() || Instant::now() >= deadline {
+                return result;
+            }
+            sleep(JOB_ROUND_PAUSE).await;
         }
-        result
     }
 
     fn add(&mut self, replies: Replies<JobsDocument>) {
-        self.failures.clear();
-        self.is_worth_repeating = false;
         for earlier in self.nodes.values_mut() {
             earlier.running = 0;
             earlier.jobs.retain(|job| job.state != "in_flight");
         }
-        let documents = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
-        let searched = BTreeSet::from_iter(documents.flat_map(|it| it.searched_chapters.clone()));
+
+        let outcomes = replies
+            .iter()
+            .filter_map(|(node, it)| Some((node.clone(), it.as_ref().ok()?.outcome())));
+        self.rounds.add(&Vec::from_iter(outcomes));
+        self.failures = self.rounds.obstacles().iter().map(failure_of).collect();
+
         for (node, reply) in replies {
             match reply {
                 Ok(mut document) => {
-                    let is_covered =
-                        document.unfinished_chapters.iter().all(|it| searched.contains(it));
-                    if !document.complete || !is_covered {
-                        self.note_move(&node);
-                    }
                     if document.lacks_channel {
                         continue;
                     }
@@ -196,11 +240,21 @@ impl JobsResult {
         }
     }
 
-    fn note_move(&mut self, node: &str) {
-        self.is_worth_repeating = true;
-        let reason = "jobs are moving between nodes, or a replica does not answer; try again";
-        let address = node.to_owned();
-        self.failures.push(Unanswered { address, reason: reason.to_owned(), status: Some(503) });
+    /// An id that two different jobs have. Two nodes may give out the same ids.
+    pub fn ambiguous_id(&self) -> Option<Unanswered> {
+        let mut timestamps = BTreeMap::new();
+        for (node, document) in &self.nodes {
+            for job in &document.jobs {
+                if *timestamps.entry(&job.id).or_insert(job.timestamp) != job.timestamp {
+                    let reason = format!(
+                        "two different jobs have the id {}; select one by a text in its body",
+                        job.id
+                    );
+                    return Some(Unanswered { address: node.clone(), reason, status: Some(409) });
+                }
+            }
+        }
+        None
     }
 
     /// The answers of the nodes that have the channel.
@@ -229,6 +283,19 @@ impl JobsResult {
     }
 }
 
+fn failure_of((node, obstacle): (&String, &JobObstacle)) -> Unanswered {
+    let reason = match obstacle {
+        JobObstacle::Incomplete => {
+            "jobs are moving between nodes, or a replica does not answer; try again"
+        }
+        JobObstacle::MayStillRun => {
+            "the cancelled jobs may have run, or may still run: a replica is away, or another node \
+             has taken them over"
+        }
+    };
+    Unanswered { address: node.clone(), reason: reason.to_owned(), status: Some(503) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -245,8 +312,24 @@ mod tests {
         let mut result = JobsResult::default();
         for (second, is_complete) in [(replica.clone(), false), (primary, true)] {
             result.add(vec![("a".to_owned(), Ok(replica.clone())), ("b".to_owned(), Ok(second))]);
-            assert_eq!([result.sum().complete, !result.is_worth_repeating], [is_complete; 2]);
+            assert_eq!(
+                [result.sum().complete, !result.rounds.is_worth_repeating()],
+                [is_complete; 2]
+            );
         }
         assert_eq!(result.sum().count, 5);
+    }
+
+    #[test]
+    fn an_id_is_ambiguous_if_two_jobs_have_it_but_not_if_one_job_has_two_copies() {
+        let with_job = |timestamp| {
+            let job = JobView { id: "1".to_owned(), timestamp, ..JobView::default() };
+            Ok(JobsDocument { jobs: vec![job], ..JobsDocument::default() })
+        };
+        for (timestamp, is_ambiguous) in [(7, false), (8, true)] {
+            let mut result = JobsResult::default();
+            result.add(vec![("a".to_owned(), with_job(7)), ("b".to_owned(), with_job(timestamp))]);
+            assert_eq!(result.ambiguous_id().is_some(), is_ambiguous);
+        }
     }
 }

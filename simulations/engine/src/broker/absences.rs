@@ -49,7 +49,12 @@ impl Absences {
     }
 
     pub(crate) fn note_reached(&mut self, viewer: usize, node: NodeId, sighting: Sighting) {
-        let known = self.by_viewer.entry(viewer).or_default().entry(node).or_insert(sighting);
+        let seen = self.by_viewer.entry(viewer).or_default();
+        if !seen.contains_key(&node) {
+            // A new node takes the place of the one that has had its address.
+            seen.retain(|_, old| (old.index, old.moves) != (sighting.index, sighting.moves));
+        }
+        let known = seen.entry(node).or_insert(sighting);
         *known = Sighting { met_at: known.met_at, ..sighting };
     }
 

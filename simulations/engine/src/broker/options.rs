@@ -19,6 +19,10 @@ const NAMED_SEGMENT_BYTES: u64 = 32 * 1024;
 /// With `everything`, every second node has small limits, so that a short run passes them.
 const MOVED_MAX: usize = 3;
 
+/// Real nodes give out the same id only within the same 4 µs. Counters that begin here never follow
+/// the clock, so nodes with the same bits do that all the time.
+const IDS_AHEAD_OF_CLOCKS: u64 = 1 << 62;
+
 impl Brokers {
     /// The settings of node `index`'s broker.
     pub(crate) fn options(&self, index: usize) -> Options {
@@ -75,6 +79,9 @@ impl Brokers {
             true => Mode::WriteThrough,
             false => Mode::WriteBehind { messages_max: between(0, 2.0, 60.0) },
         };
+        let own_bits =
+            (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.bits(2) as u16 & 0x3f);
+        let has_equal_ids = self.plan.everything.as_ref().is_some_and(|it| it.has_equal_ids());
         let replays = self.plan.replays;
         let policies_with = |retention: Option<Duration>| {
             policies::policies(Rules { retention, ..self.rules }, self.has_json_bodies())
@@ -98,7 +105,8 @@ impl Brokers {
                 false => policies_with(self.rules.retention),
             },
             later_policies: is_set_later.then(|| policies_with(Some(replays.retention))),
-            id_bits: (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.bits(2) as u16 & 0x3f),
+            id_bits: if has_equal_ids { 0 } else { own_bits },
+            id_floor: if has_equal_ids { IDS_AHEAD_OF_CLOCKS } else { 0 },
             replication: self.is_replicated().then(|| ReplicationOptions {
                 wanted: ReplicaTarget {
                     factor: u8::try_from(self.plan.replicas).unwrap_or(u8::MAX),

@@ -1,20 +1,25 @@
-//! Follows each job across all nodes, for the rules W1 to W5. `running` has W6 to W8.
+//! Follows each job across all nodes, for the rules W1 to W5. `running` has W6 to W8,
+//! `limits` W9 and W10, and `changes` W11 and W12.
 //!
 //! This ledger knows only what clients saw and what operators asked for. It never looks into a
 //! node, so a node that forgets something cannot make the ledger forget it too. All times are ns of
 //! the run.
 
+mod changes;
 mod faults;
+mod limits;
 mod requests;
 mod running;
 
-use std::collections::BTreeMap;
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_broker::{DeadLetter, DeadReason, Overflow, Rules};
 
+pub(crate) use self::changes::ChangedJob;
+use self::changes::STAYS_CANCELLED;
 use self::faults::Faults;
+pub(crate) use self::limits::{Publishing, QueueSample};
 pub(crate) use self::requests::Effect;
 use self::requests::Requests;
 pub(crate) use self::running::{READY_WAIT_MAX, RunningJob, Worker};
@@ -29,9 +34,6 @@ const ATTEMPTS_GROW: Rule = Rule::new("W2", "attempts-grow");
 const DIES_OF_FAILURES: Rule = Rule::new("W3", "dies-of-failures");
 const ENDS: Rule = Rule::new("W4", "job-ends");
 const STAYS_FINISHED: Rule = Rule::new("W5", "stays-finished");
-
-/// The time in which the sides of a healed partition compare their settings.
-const REJOIN_TIME: Duration = Duration::from_secs(3);
 
 /// A message as its publisher knows it.
 #[derive(Clone, Copy, Debug)]
@@ -50,9 +52,11 @@ struct Job {
     /// Whether a worker has done it, or it is a dead letter.
     has_ended: bool,
     returned_at: Option<u64>,
+    /// The ids that its returns from the dead letters have given it.
+    returned_ids: Vec<u64>,
     /// When nodes have accepted its REQs, each with the id of the message.
     requeues: Vec<(u64, u64)>,
-    /// When it was delivered, answered, retried or cancelled.
+    /// When it was delivered, answered, retried, cancelled, or copied by a compaction.
     events: Vec<u64>,
 }
 
@@ -70,6 +74,11 @@ struct History {
     requeue: Option<Requeue>,
     /// Whether a node has accepted a FIN.
     is_finished: bool,
+    /// The runs that have ended with such a FIN, and when the last of them began.
+    finishes: usize,
+    last_finished_run: Option<u64>,
+    /// Whether an operator was told that it is cancelled.
+    is_cancelled: bool,
     /// Whether any worker has failed at it, or is going to.
     has_failed: bool,
     /// Whether its first delivery came after a replay. It may have expired before that.
@@ -102,8 +111,11 @@ pub(crate) struct WorkerLedger {
     letters: Vec<DeadLetter>,
     requests: Requests,
     faults: Faults,
-    /// The times in which a request may not have reached all nodes.
-    partitions: Vec<Range<u64>>,
+    /// The jobs that a node has handed to a connection. A gateway may have sent them back unseen.
+    pulled: BTreeSet<(u64, u32)>,
+    /// The message that was first delivered with each id, and the ids that several messages have.
+    numbers: BTreeMap<u64, u64>,
+    shared_ids: BTreeSet<u64>,
 }
 
 impl WorkerLedger {
@@ -117,7 +129,9 @@ impl WorkerLedger {
             letters: Vec::new(),
             requests: Requests::default(),
             faults: Faults::default(),
-            partitions: Vec::new(),
+            pulled: BTreeSet::new(),
+            numbers: BTreeMap::new(),
+            shared_ids: BTreeSet::new(),
         }
     }
 
@@ -150,10 +164,32 @@ impl WorkerLedger {
     }
 
     pub(crate) fn note_partition(&mut self, now: u64, lasts: Duration) {
-        self.partitions.push(now..now + nanos(lasts + REJOIN_TIME));
+        self.faults.add_partition(now, lasts);
     }
 
-    /// W1, W2 and W5: checks a job that a worker at `node` has got.
+    pub(crate) fn note_standstill(&mut self, node: usize, now: u64, lasts: Duration) {
+        self.faults.add_standstill(node, now, lasts);
+    }
+
+    /// Notes that a compaction has given these messages a second record. A fault may keep both.
+    pub(crate) fn copied(&mut self, numbers: &[u64], now: u64) {
+        for &number in numbers {
+            for (_, job) in self.jobs.range_mut((number, 0)..=(number, u32::MAX)) {
+                job.events.push(now);
+            }
+        }
+    }
+
+    /// Notes the id of a message that is delivered. Returns whether another message has it too. The
+    /// nodes keep one lease for each id, so a move may then repeat one of the two.
+    fn is_shared(&mut self, Delivered { id, number, .. }: Delivered) -> bool {
+        if *self.numbers.entry(id).or_insert(number) != number {
+            self.shared_ids.insert(id);
+        }
+        self.shared_ids.contains(&id)
+    }
+
+    /// W1, W2, W5 and W11: checks a job that a worker at `node` has got.
     pub(crate) fn delivered(
         &mut self,
         node: usize,
@@ -163,11 +199,17 @@ impl WorkerLedger {
     ) -> Result<(), Violation> {
         let Delivered { id, attempts, number } = message;
         let published = self.messages[&number];
+        let is_shared = self.is_shared(message);
         let job = self.jobs.entry((number, channel)).or_default();
-        // A replay delivers each copy of a job, and a returned dead letter is a copy in the log.
-        let is_replayed =
-            self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
-        let is_touched = job.is_touched_by(&self.faults);
+        // A replay gets the original of a returned dead letter, and never its copy.
+        let replays = match job.returned_ids.contains(&id) {
+            true => 0,
+            false => {
+                self.requests.count_replays(channel, published.last_stored_at, published.sent_at)
+            }
+        };
+        let is_replayed = replays > 0;
+        let is_touched = job.is_touched_by(&self.faults) || is_shared;
         job.events.push(now);
         let first = History { began_in_replay: is_replayed, ..History::default() };
         let history = job.histories.entry(id).or_insert(first);
@@ -182,6 +224,9 @@ impl WorkerLedger {
         if now + SKEW_NS_MAX < due && job.returned_at.is_none() {
             return broken(NOT_EARLY, early(due));
         }
+        if history.is_cancelled && !is_replayed {
+            return broken(STAYS_CANCELLED, format!("attempts={attempts}"));
+        }
         if is_touched {
             return Ok(());
         }
@@ -189,10 +234,10 @@ impl WorkerLedger {
         let may_be_replayed =
             |since| self.requests.may_replay(channel, published.last_stored_at, since);
         if history.is_finished {
-            if is_replayed {
+            if history.finishes <= replays {
                 return Ok(());
             }
-            return broken(STAYS_FINISHED, format!("attempts={attempts}"));
+            return broken(STAYS_FINISHED, format!("attempts={attempts} replays={replays}"));
         }
         let Some(requeue) = history.requeue.filter(|it| !may_be_replayed(it.of.began_at)) else {
             return Ok(());
@@ -225,6 +270,9 @@ impl WorkerLedger {
         match answer {
             Answer::Finish => {
                 history.is_finished = true;
+                let run = Some(history.last.began_at);
+                history.finishes += usize::from(history.last_finished_run != run);
+                history.last_finished_run = run;
                 job.has_ended = true;
             }
             Answer::Requeue(delay) => {
@@ -242,23 +290,6 @@ impl WorkerLedger {
         }
     }
 
-    /// Notes that an operator has ended the wait after a failure.
-    pub(crate) fn retried(&mut self, job: (u64, u32), id: u64, now: u64) {
-        let Some(job) = self.jobs.get_mut(&job) else { return };
-        job.events.push(now);
-        if let Some(requeue) = job.histories.get_mut(&id).and_then(|it| it.requeue.as_mut()) {
-            requeue.due = 0;
-        }
-    }
-
-    /// Notes that a node has cancelled a job. W5 holds if it has called its answer complete.
-    pub(crate) fn cancelled(&mut self, job: (u64, u32), id: u64, is_complete: bool, now: u64) {
-        let job = self.jobs.entry(job).or_default();
-        job.has_ended = true;
-        job.events.push(now);
-        job.histories.entry(id).or_default().is_finished |= is_complete;
-    }
-
     /// W3: checks a dead letter that `node` has stored, and keeps it for the operator.
     pub(crate) fn died(
         &mut self,
@@ -268,7 +299,7 @@ impl WorkerLedger {
     ) -> Result<(), Violation> {
         let job = self.jobs.entry((number, channel)).or_default();
         job.has_ended = true;
-        self.running.retain(|it| !it.is(channel, letter.message.id));
+        self.running.retain(|it| !it.is((number, channel), letter.message.id));
         self.letters.push(letter.clone());
         if letter.reason != DeadReason::MaxAttempts {
             return Ok(());
@@ -294,14 +325,20 @@ impl WorkerLedger {
         self.letters.iter().filter(move |letter| letter.channel.as_str() == channel)
     }
 
-    /// Notes that a node has taken all dead letters of a channel back.
-    pub(crate) fn returned(&mut self, channel: u32, now: u64) {
+    /// Notes that a node has taken all dead letters of a channel back, with these new `ids`.
+    pub(crate) fn returned(&mut self, channel: u32, ids: impl Iterator<Item = u64>, now: u64) {
         let name = super::names::channel(channel);
-        for letter in self.letters.extract_if(.., |letter| letter.channel == name) {
+        for (letter, id) in self.letters.extract_if(.., |letter| letter.channel == name).zip(ids) {
             let Some(number) = super::policies::number(&letter.message.body) else { continue };
             let job = self.jobs.entry((number, channel)).or_default();
             job.has_ended = false;
             job.returned_at = Some(now);
+            job.returned_ids.push(id);
+            // A node with the same id bits may have given this id to the original.
+            if job.histories.remove(&id).is_some() {
+                job.requeues.retain(|(_, of)| *of != id);
+                self.shared_ids.insert(id);
+            }
             self.messages.entry(number).and_modify(|it| it.last_stored_at = now);
         }
     }
@@ -330,10 +367,7 @@ impl WorkerLedger {
     pub(crate) fn may_be_dropped_on_request(&self, number: u64, channel: u32) -> bool {
         let returned_at = self.jobs.get(&(number, channel)).and_then(|job| job.returned_at);
         self.messages.get(&number).is_some_and(|&Published { sent_at, .. }| {
-            let mut partitions =
-                self.partitions.iter().filter(|it| returned_at.is_some_and(|at| it.contains(&at)));
             self.requests.may_drop(channel, sent_at, returned_at.unwrap_or(sent_at))
-                || partitions.any(|it| self.requests.drops_during(channel, sent_at, it))
         })
     }
 

@@ -10,7 +10,7 @@ use crate::rng::{Domain, Draw};
 /// Each setting of a topic with its values, and the share of the seeds that have it.
 const OF_TOPICS: [(&str, &[&str], f64); 7] = [
     ("max_messages", &["10", "100"], 0.1),
-    ("max_bytes", &["2000", "20000"], 0.1),
+    ("max_bytes", &["2000", "2000", "20000"], 0.25),
     ("overflow", &["'reject'", "'drop_oldest'"], 0.7),
     ("message_ttl", &["'1s'", "'5s'", "'30s'"], 0.4),
     ("retention", &["'10s'", "'1h'"], 0.4),
@@ -33,6 +33,9 @@ const SPANS_MS: [u64; 3] = [200, 5_000, 60_000];
 /// The values of `-stop-wait`, in seconds.
 const STOP_WAITS: [u64; 3] = [0, 5, 20];
 
+/// The share of the seeds in which different messages have the same ids.
+const EQUAL_IDS_SHARE: f64 = 0.3;
+
 /// What a run with all features has beside its named topic.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Everything {
@@ -40,6 +43,8 @@ pub struct Everything {
     job_max: Duration,
     #[serde(default)]
     stop_wait: Duration,
+    #[serde(default)]
+    has_equal_ids: bool,
 }
 
 impl Everything {
@@ -77,6 +82,7 @@ impl Everything {
             later_policies: policies(rng.draw(&[2]), replicas),
             job_max: span(2),
             stop_wait: Duration::from_secs(STOP_WAITS[draw.pick(4, STOP_WAITS.len())]),
+            has_equal_ids: draw.chance(5, EQUAL_IDS_SHARE),
         };
         BrokerPlan {
             durability,
@@ -97,6 +103,11 @@ impl Everything {
     /// How long a node that stops waits for its own workers.
     pub(crate) const fn stop_wait(&self) -> Duration {
         self.stop_wait
+    }
+
+    /// Whether all nodes have the same bits in their message ids.
+    pub(crate) const fn has_equal_ids(&self) -> bool {
+        self.has_equal_ids
     }
 
     /// The longest time that a worker needs for a job.

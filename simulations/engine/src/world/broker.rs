@@ -29,7 +29,7 @@ mod delivery;
 mod disk_space;
 mod disks;
 mod event;
-mod everything;
+pub(crate) mod everything;
 mod forwarding;
 mod gateways;
 mod homes;
@@ -120,7 +120,8 @@ impl World<'_> {
         decisions::set_traced(self.recorder.is_some());
         let result = work(self, &mut brokers);
         for (node, line) in decisions::take() {
-            self.record(self.index_of_id(NodeId(node)), What::Decision { line });
+            let index = node.and_then(|node| self.index_of_id(NodeId(node)));
+            self.record(index, What::Decision { line });
         }
         let result = brokers.broken_rule.take().map_or(result, Err);
         let changes = std::mem::take(&mut brokers.name_changes);
@@ -210,6 +211,7 @@ impl World<'_> {
                 self.create_late_channel(b, topic, channel)?
             }
             BrokerEvent::Resume { topic, channel } => self.resume(b, topic, channel)?,
+            BrokerEvent::JobCommand => self.continue_job_command(b)?,
             BrokerEvent::EndDrain => self.end_drain(b, index)?,
             BrokerEvent::IoBatchEnded => self.io_batch_ended(b, index)?,
             BrokerEvent::PassedSavesEnded => self.passed_saves_ended(b, index)?,

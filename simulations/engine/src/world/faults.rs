@@ -37,8 +37,14 @@ impl World<'_> {
                     _ => timed.lasts,
                 };
                 workers.note_fault(self.now, lasts);
-                if let (Fault::Partition { .. }, Some(lasts)) = (&timed.fault, timed.lasts) {
-                    workers.note_partition(self.now, lasts);
+                match (&timed.fault, timed.lasts) {
+                    (Fault::Partition { .. }, Some(lasts)) => {
+                        workers.note_partition(self.now, lasts)
+                    }
+                    (Fault::Pause { node }, Some(lasts)) => {
+                        workers.note_standstill(*node, self.now, lasts)
+                    }
+                    _ => {}
                 }
             }
             brokers.note_fault_for_homes(&timed.fault);

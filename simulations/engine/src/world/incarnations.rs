@@ -156,6 +156,9 @@ impl World<'_> {
 
     /// Ends a process. All that was only in its memory is lost.
     pub(super) fn end_process(&mut self, index: usize, how: End) {
+        if matches!(how, End::Left) {
+            self.save_late_progress(index);
+        }
         let now = self.moment();
         let node = &mut self.nodes[index];
         node.is_booting = false;

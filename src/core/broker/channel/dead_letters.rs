@@ -33,7 +33,7 @@ impl Channel {
     }
 
     pub(super) fn has_no_attempt_left(&self, pending: &PendingMessage) -> bool {
-        self.rules.is_last_attempt(pending.attempts) && !self.is_in_flight(pending.id)
+        self.rules.is_last_attempt(pending.attempts()) && !self.is_in_flight(pending.id)
     }
 
     /// Sets the first ready message aside if it has used up its attempts. Returns whether it did.
@@ -112,15 +112,11 @@ impl Channel {
         cause: DeadCause,
     ) -> bool {
         let Some(cursor) = self.cursors.get(log_id) else { return false };
-        // A deferred publish is pending from its release on, so the cursor only passes it.
-        let is_passed = record.deliver_at != 0 && !cursor.lacks_deferred_at(record.position);
-        if is_passed || !cursor.will_read(record.position.seq) {
+        if !cursor.will_deliver(record) {
             return false;
         }
 
-        let prior = cursor.prior_attempts.get(&record.position.seq);
-        let attempts = prior.map_or(0, |prior| prior.attempts);
-        let message = PendingMessage { attempts, ..PendingMessage::new(log_id, record) };
+        let message = PendingMessage::new(log_id, record);
         self.unread_letters.insert(record.id, UnreadLetter { message, next: record.next, cause });
         true
     }

@@ -1,4 +1,4 @@
-//! Passes a channel's messages on: to a consumer, or to a policy that drops them.
+//! Passes a channel's messages on to a consumer.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -7,17 +7,16 @@ use std::time::Duration;
 use grapevine_storage::{Disk, Log, LogId, Record};
 
 use super::{Channel, CompactedId};
-use crate::clock::{ClockSteps, Now};
+use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
-use crate::dead_cause::DeadCause;
 use crate::disk_reads::DiskReads;
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::key_check::KeyCheck;
 use crate::key_queues::KeyQueues;
-use crate::limits::{Cut, Head};
+use crate::limits::Cut;
 use crate::topic_log::TopicLogs;
-use crate::{ConsumerId, Delivery, Locality, PullLimits, Pulled, Rules, Wakes};
+use crate::{ConsumerId, Delivery, Locality, PullLimits, Pulled, Wakes};
 
 /// The bytes that a message counts towards the limit of a pull if it is set aside or stalled.
 const SET_ASIDE_BYTES: usize = 1024;
@@ -172,8 +171,11 @@ impl Channel {
 
     /// Registers a delivery; the message is now in flight.
     fn start(&mut self, mut pending: PendingMessage, consumer: &mut Consumer, now: Now) -> u16 {
-        pending.attempts = pending.attempts.wrapping_add(1);
-        let attempts = pending.attempts;
+        pending.job = Some(pending.job.unwrap_or_default().delivered());
+        let attempts = pending.attempts();
+        if pending.log_id.is_chapter() {
+            self.watch_for_long_job(now);
+        }
         let deadline = self.consumers.delivered(consumer, pending.id, now);
         self.next_due = self.next_due.min(deadline);
         self.pending.add_in_flight(InFlightEntry {
@@ -188,7 +190,7 @@ impl Channel {
     /// Skips a record that is finished at another node, or that is already pending as a deferred or
     /// compacted message. Returns `false` for all other records.
     #[inline] // for each delivery
-    fn skips(
+    pub(super) fn skips(
         &mut self,
         log_id: LogId,
         cursor: &mut ChannelCursor,
@@ -197,6 +199,7 @@ impl Channel {
     ) -> bool {
         // Another node has finished this record.
         if !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq) {
+            cursor.pass_finished(record);
             return true;
         }
 
@@ -209,7 +212,8 @@ impl Channel {
         // record of another node may have the same id and be another message.
         let may_be_compacted = !log_id.is_chapter() || record.position < cursor.new_from;
         if may_be_compacted && !self.compacted_ids.is_empty() {
-            let was_compacted = self.compacted_ids.remove(&CompactedId::new(log_id, record.id));
+            let was_compacted =
+                self.compacted_ids.remove(&CompactedId::new(log_id, Stamp::of(record)));
             if was_compacted {
                 return true;
             }
@@ -223,7 +227,7 @@ impl Channel {
 
     /// Notes that the cursor has reached a message that became pending before.
     fn pass_pending(&mut self, log_id: LogId, cursor: &mut ChannelCursor, record: &Record<'_>) {
-        cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
+        cursor.pass_pending(record);
         self.pending.recheck(PendingMessage::new(log_id, record).key);
     }
 
@@ -249,125 +253,6 @@ impl Channel {
             now.due(record.deliver_at, record.timestamp),
         );
         true
-    }
-
-    /// Drops unread messages that are beyond the limits of `rules`, or too old.
-    pub(crate) fn drop_excess<D: Disk>(
-        &mut self,
-        rules: Rules,
-        logs: &mut TopicLogs<D>,
-        now: Now,
-        steps: &ClockSteps,
-        bytes_left: &mut usize,
-    ) -> io::Result<()> {
-        // Limits drop from the oldest log first, but any log may have messages that are too old.
-        let mut newer = self.limited();
-        for id in Vec::from_iter(self.cursors.with_unread()) {
-            let Some(log) = logs.get_mut(id) else { continue };
-            let Some(mut cursor) = self.cursors.take(id) else { continue };
-            newer = newer.without(cursor.unread());
-            let cut = Cut::new(rules, cursor.unread(), newer, cursor.end, now, steps);
-            let dropped = self.drop_from(id, &mut log.records, &mut cursor, cut, bytes_left);
-            let keeps_some = cursor.has_unread();
-            self.cursors.put(id, cursor);
-            dropped?;
-            if keeps_some && rules.message_ttl.is_none() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// As [`drop_excess`](Self::drop_excess), for logs whose messages interleave: it goes by their
-    /// ids. It does nothing while the channel is within the limits.
-    pub(crate) fn drop_merged<D: Disk>(
-        &mut self,
-        rules: Rules,
-        logs: &mut TopicLogs<D>,
-        now: Now,
-        steps: &ClockSteps,
-        bytes_left: &mut usize,
-    ) -> io::Result<()> {
-        while self.limited().overflows(&rules)
-            && let Some((id, until_id)) = self.oldest_unread(logs)
-            && let Some(log) = logs.get_mut(id)
-            && let Some(mut cursor) = self.cursors.take(id)
-        {
-            let from = cursor.next;
-            let cut = Cut::new(rules, cursor.unread(), self.limited(), cursor.end, now, steps);
-            let cut = cut.until(until_id);
-            let dropped = self.drop_from(id, &mut log.records, &mut cursor, cut, bytes_left);
-            let has_moved = cursor.next != from;
-            self.cursors.put(id, cursor);
-            dropped?;
-            if !has_moved {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Drops the messages of one log that `cut` selects.
-    fn drop_from<D: Disk>(
-        &mut self,
-        id: LogId,
-        log: &mut Log<D>,
-        cursor: &mut ChannelCursor,
-        mut cut: Cut<'_>,
-        bytes_left: &mut usize,
-    ) -> io::Result<()> {
-        let before = cursor.next;
-        let first_new = cursor.first_new();
-        let has_replay = before < first_new;
-        if !cut.is_too_long(first_new) && (has_replay || !cut.may_expire(before, cursor.oldest)) {
-            return Ok(());
-        }
-        let mut is_over = false;
-        while *bytes_left > 0 && !is_over {
-            let until = cursor.take_jumps();
-            let from = cursor.next;
-            let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
-                cut.pass_lost(cursor.first_new(), record.position);
-                let is_replayed = record.position < first_new;
-                is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
-                if is_over {
-                    cursor.oldest = Some(Head::new(cursor.next.seq, &record));
-                    return ControlFlow::Break(());
-                }
-                *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
-                cursor.next = record.next;
-                // Deferred messages stay in the channel.
-                if self.skips(id, cursor, &record, cut.now) {
-                    return ControlFlow::Continue(());
-                }
-                // So do those that a consumer has had.
-                if let Some(prior) = cursor.prior_attempts.remove(&record.position.seq) {
-                    let pending = PendingMessage {
-                        attempts: prior.attempts,
-                        turn: Turn::Has,
-                        ..PendingMessage::new(id, &record)
-                    };
-                    self.defer(pending, cut.now.due(prior.due, record.timestamp));
-                } else if record.deliver_at != 0 {
-                    // This deferred message is due, and the channel finds it only now. Even in a
-                    // replay it may be unfinished, such as a dead letter that was returned.
-                    let due = cut.now.due(record.deliver_at, record.timestamp);
-                    self.defer(PendingMessage::new(id, &record), due);
-                } else {
-                    self.pending.updates.finish(id, record.position.seq, record.next.seq);
-                    if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
-                }
-                ControlFlow::Continue(())
-            })?;
-            if !is_over {
-                // This skips damaged records too.
-                cursor.next = cursor.next.max(after);
-                is_over = cursor.next == from;
-            }
-        }
-        self.is_dirty |= cursor.next != before;
-        self.counters.dropped.add(cut.dropped);
-        Ok(())
     }
 }
 
@@ -613,7 +498,6 @@ impl Filling<'_> {
         cursor.next = record.next;
         let is_copy = self.until_id.is_some() && channel.has_replayed(cursor, record);
         if is_copy {
-            cursor.prior_attempts.remove(&record.position.seq);
             channel.pending.updates.finish(log_id, record.position.seq, record.next.seq);
         }
         if is_copy || channel.skips(log_id, cursor, record, self.now) {
@@ -623,34 +507,17 @@ impl Filling<'_> {
                 .saturating_sub((record.next.offset - record.position.offset) as usize);
             return;
         }
-        let has_prior_attempts = !cursor.prior_attempts.is_empty();
-        let prior = has_prior_attempts.then(|| cursor.prior_attempts.remove(&record.position.seq));
-        let prior = prior.flatten().unwrap_or_default();
-        let body = self.keeps_bodies.then(|| record.body.into());
-        let pending = PendingMessage {
-            attempts: prior.attempts,
-            body,
-            turn: Turn::Has,
-            ..PendingMessage::new(log_id, record)
-        };
+        let mut pending = PendingMessage { turn: Turn::Has, ..PendingMessage::new(log_id, record) };
+        if self.keeps_bodies {
+            pending = pending.with_body(record.body);
+        }
         if let Some(cause) = channel.take_cause_of_unread(pending.id) {
             return channel.set_aside(PendingMessage { turn: Turn::Waits, ..pending }, cause);
         }
-        let must_wait = channel.is_ordered() && channel.must_wait(&pending, record, self.key_check);
-        // This comes first, because a key queue keeps no due times.
-        if prior.due > self.now.wall {
-            self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
-            return channel.defer(pending, self.now.due(prior.due, record.timestamp));
-        }
-        if must_wait {
+        if channel.is_ordered() && channel.must_wait(&pending, record, self.key_check) {
             self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
             return channel
                 .pass(pending, record.deliver_at == 0 && record.position >= cursor.new_from);
-        }
-        if has_prior_attempts && channel.has_no_attempt_left(&pending) {
-            // Its attempts were made at another node.
-            self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
-            return channel.set_aside(pending, DeadCause::default());
         }
         self.take(channel, pending, record.body, deliver);
     }

@@ -18,12 +18,7 @@ use grapevine_leases::Disconnect;
 
 use super::Channel;
 use crate::consumers::Consumer;
-use crate::in_flight::{PendingMessage, attempts_without_failure};
-use crate::{ConsumerId, Now, Rules, Wakes, WorkerState};
-
-/// The number of lost workers after which a message is delivered alone, unless its last attempt
-/// comes sooner. One loss is usually a deployment, and should not slow a worker down.
-const CRASHES_BEFORE_ISOLATION: u8 = 2;
+use crate::{ConsumerId, Wakes, WorkerState};
 
 /// Why the connection of a consumer has ended.
 pub(super) const fn disconnect_of(consumer: &Consumer) -> Disconnect {
@@ -34,40 +29,9 @@ pub(super) const fn disconnect_of(consumer: &Consumer) -> Disconnect {
     }
 }
 
-/// Notes in a message that its connection has ended. Returns whether its attempt has failed.
-pub(super) fn note_loss(message: &mut PendingMessage, why: Disconnect, rules: &Rules) -> bool {
-    let mut is_failure = why != Disconnect::Stop;
-    let Some(attempts_max) = rules.max_attempts.filter(|_| !mutant!(CrashEndsAllJobs)) else {
-        return is_failure;
-    };
-    if message.attempts >= attempts_max && why != Disconnect::WorkerWithOne {
-        message.attempts = attempts_without_failure(message.attempts, attempts_max);
-        is_failure = false;
-    }
-    if matches!(why, Disconnect::WorkerWithOne | Disconnect::WorkerWithSeveral) {
-        message.crashes = message.crashes.saturating_add(1);
-        message.is_suspect = match attempts_max.saturating_sub(message.attempts) {
-            0 => false,
-            1 => true,
-            _ => message.crashes >= CRASHES_BEFORE_ISOLATION,
-        };
-    }
-    is_failure
-}
-
 impl Channel {
     pub(crate) fn set_worker_state(&mut self, consumer: ConsumerId, state: WorkerState) {
         self.consumers.set_worker_state(consumer, state);
-    }
-
-    /// Takes back a message whose connection has ended.
-    pub(super) fn take_back_lost(&mut self, id: u64, from: ConsumerId, why: Disconnect, now: Now) {
-        let Ok(entry) = self.pending.owned(id, from) else { return };
-        if note_loss(&mut entry.pending, why, &self.rules) {
-            self.pending.retry_later(id, from, &self.rules, now);
-        } else {
-            let _ = self.pending.give_back(id, from); // it was found above
-        }
     }
 
     /// Whether a consumer may have only one message now.

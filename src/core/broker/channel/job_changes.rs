@@ -1,12 +1,12 @@
 //! Retries or cancels single jobs. Each method says whether its job was still in that place.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_storage::Position;
 
 use super::Channel;
 use crate::clock::Now;
+use crate::in_flight::PendingMessage;
 use crate::pending_messages::Slot;
 use crate::topic_log::Location;
 
@@ -21,32 +21,20 @@ impl Channel {
         true
     }
 
-    /// Ends the delay that another node has given to a job which this channel has yet to read.
-    pub(crate) fn retry_unread(&mut self, Location { log_id, position }: Location) -> bool {
-        let ended = self.cursors.change(log_id, |cursor| {
-            let prior = cursor.prior_attempts.get_mut(&position.seq)?;
-            prior.due = 0;
-            Some(*prior)
-        });
-        let Some(Some(attempt)) = ended else { return false };
-        self.pending.updates.attempts.push((log_id, position.seq, attempt));
-        true
+    /// See [`PendingMessages::find`](crate::pending_messages::PendingMessages::find).
+    pub(crate) fn find_pending(
+        &mut self,
+        record: &PendingMessage,
+    ) -> Option<(Slot, PendingMessage)> {
+        self.pending.find(record)
     }
 
-    /// Finishes a job that is deferred or in a key queue.
+    /// Finishes a pending job, unless a worker has it.
     pub(crate) fn cancel(&mut self, slot: Slot) -> bool {
         let Some(pending) = self.pending.take_at(slot) else { return false };
         self.pending.updates.finish_one(&pending);
         self.is_dirty = true;
         true
-    }
-
-    /// Finishes the ready jobs with these numbers.
-    pub(crate) fn cancel_ready(&mut self, numbers: &BTreeSet<u64>) {
-        for pending in self.pending.take_ready_among(numbers) {
-            self.pending.updates.finish_one(&pending);
-            self.is_dirty = true;
-        }
     }
 
     /// Makes the cursor skip a record. The next one begins at `next`.
@@ -57,9 +45,8 @@ impl Channel {
         is_deferred: bool,
     ) -> bool {
         let Location { log_id, position } = at;
-        let is_unread = self.cursors.get(log_id).is_some_and(|cursor| {
-            cursor.will_read(position.seq) && (!is_deferred || cursor.lacks_deferred_at(position))
-        });
+        let is_unread =
+            self.cursors.get(log_id).is_some_and(|it| it.is_waiting(position, is_deferred));
         if is_unread {
             self.cursors.change(log_id, |cursor| cursor.skip_one(position, next));
             self.pending.updates.finish(log_id, position.seq, next.seq);

@@ -8,8 +8,8 @@ use grapevine_leases::{Answer, Disconnect, JobLease, Outcome};
 use grapevine_storage::LogId;
 
 use super::Channel;
-use super::isolation::note_loss;
-use crate::in_flight::{PendingMessage, Turn, attempts_without_failure};
+use crate::in_flight::{PendingMessage, Turn};
+use crate::job::End;
 use crate::{ConsumerId, Now, Unanswered, Wakes};
 
 /// The side of the consumers.
@@ -102,7 +102,11 @@ impl Channel {
             // Another node may have given the same id to a job that no worker has seen. The answer
             // to the lease would finish that job.
             let is_meant = new.get(&pending.id).is_some_and(|it| {
-                it.is_for(pending.id, pending.timestamp) && pending.attempts <= it.attempts()
+                // Release 0.5.0 does not send the timestamp.
+                let may_be_running = it.timestamp().is_some() || pending.has_run();
+                let is_same = it.is_for(pending.id, pending.timestamp) && may_be_running;
+                (is_same || mutant!(LeaseMatchesAnyTimestamp))
+                    && pending.attempts() <= it.attempts()
             });
             if is_meant && !slot.is_in_flight() {
                 found.insert(pending.id, pending.location());
@@ -117,11 +121,9 @@ impl Channel {
 
     fn hold_one(&mut self, pending: PendingMessage, lease: &JobLease, now: Now) {
         // A last attempt counts only once it has failed, as for a message in flight.
-        let attempts = match self.rules.max_attempts {
-            Some(max) => attempts_without_failure(lease.attempts(), max),
-            None => lease.attempts(),
-        };
-        let held = PendingMessage { attempts, is_held: true, turn: Turn::Has, ..pending };
+        let running = pending.job.unwrap_or_default().at_attempt(lease.attempts());
+        let job = Some(running.interrupted(self.rules.max_attempts));
+        let held = PendingMessage { job, is_held: true, turn: Turn::Has, ..pending };
         self.defer(held, now.after(lease.held_until().since(now.mono)));
         self.is_dirty = true;
     }
@@ -130,7 +132,9 @@ impl Channel {
     pub(crate) fn apply_lease(&mut self, lease: &JobLease, now: Now) -> Option<LogId> {
         // The lease of another job with the same id may have replaced that of the held one, which
         // then comes again at its deadline.
-        self.pending.held(lease.id()).filter(|held| lease.is_for(held.id, held.timestamp))?;
+        self.pending.held(lease.id()).filter(|held| {
+            lease.is_for(held.id, held.timestamp) || mutant!(LeaseMatchesAnyTimestamp)
+        })?;
         let pending = self.pending.take_held(lease.id())?;
         let log_id = pending.log_id;
         self.follow_lease(pending, lease, now);
@@ -140,25 +144,23 @@ impl Channel {
     fn follow_lease(&mut self, mut pending: PendingMessage, lease: &JobLease, now: Now) {
         let Some(outcome) = lease.outcome() else { return self.hold_one(pending, lease, now) };
         self.is_dirty = true;
-        pending.attempts = lease.attempts();
-        let backoff = self.rules.backoff_after(pending.id, pending.attempts);
-        let delay = match outcome {
+        let end = match outcome {
             Outcome::Finished => return self.count_finished(&pending, now),
             Outcome::Requeued(delay) => {
                 self.counters.requeues += 1;
-                pending.is_suspect = false;
-                pending.crashes = 0;
-                delay.max(backoff)
+                End::Requeued(delay)
             }
-            Outcome::Unseen => {
-                pending.attempts = pending.attempts.saturating_sub(1);
-                Duration::ZERO
-            }
-            Outcome::Lost(why) if note_loss(&mut pending, why, &self.rules) => backoff,
-            Outcome::Lost(_) => Duration::ZERO,
+            Outcome::Unseen => End::Recalled,
+            Outcome::Lost(why) => End::Lost(why),
         };
+        pending.job = Some(pending.job.unwrap_or_default().at_attempt(lease.attempts()));
+        self.end_lease(pending, end, now);
+    }
+
+    fn end_lease(&mut self, pending: PendingMessage, end: End, now: Now) {
+        let (job, delay) = pending.job.unwrap_or_default().settle(pending.id, end, &self.rules);
         // As a deferred message it keeps its key's turn.
-        self.defer(pending, now.after(delay));
+        self.defer(PendingMessage { job: Some(job), ..pending }, now.after(delay));
     }
 
     /// Lets the leases time out that are due, on both sides. Returns the number of freed places.
@@ -166,10 +168,9 @@ impl Channel {
         self.consumers.expire_leases(now.mono, wakes);
         let ids = self.pending.held_too_long(now.mono);
         for &id in &ids {
-            // Its answer may have been lost with a node, so this does not end its last attempt.
-            let Some(pending) = self.pending.take_held(id) else { continue };
-            let backoff = self.rules.backoff_after(id, pending.attempts);
-            self.defer(pending, now.after(backoff));
+            if let Some(pending) = self.pending.take_held(id) {
+                self.end_lease(pending, End::LeaseExpired, now);
+            }
         }
         ids.len() as u64
     }

@@ -9,9 +9,10 @@ use grapevine_storage::{Disk, Log, LogId, Position, PriorAttempts, Ranges, Recor
 
 use super::{Channel, CompactedId};
 use crate::Wakes;
-use crate::clock::{Now, Stamp};
+use crate::clock::Now;
 use crate::cursor::ChannelCursor;
-use crate::in_flight::{PendingMessage, Turn};
+use crate::in_flight::PendingMessage;
+use crate::job::{End, Job};
 use crate::pending_messages::Slot;
 use crate::topic::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX};
 use crate::topic::replication::Updates;
@@ -33,12 +34,7 @@ impl Channel {
         self.counters.messages += to.seq - from.seq;
         self.has_grown = true;
         let until = from.seq + kept;
-        let extend = |cursor: &mut ChannelCursor| {
-            cursor.end = to;
-            if until < to.seq {
-                cursor.skip(until, to);
-            }
-        };
+        let extend = |cursor: &mut ChannelCursor| cursor.extend(until, to);
         if deferred.is_empty() {
             self.cursors.change(log_id, extend);
         } else if let Some(mut cursor) = self.cursors.take(log_id) {
@@ -57,21 +53,17 @@ impl Channel {
         publish: &DeferredPublish,
         now: Now,
     ) {
-        let mut pending = publish.pending.clone();
-        let mut due = publish.due.after_step(now);
+        let pending = publish.pending.clone();
         let seq = pending.position.seq;
         // A jump means that it was cancelled before the channel had found it.
         if cursor.elsewhere.contains(seq) || cursor.kept.contains(seq) || cursor.jumps.contains(seq)
         {
             return;
         }
-        if let Some(prior) = cursor.prior_attempts.remove(&pending.position.seq) {
-            pending.attempts = prior.attempts;
-            due = now.due(prior.due, pending.timestamp);
-            pending.turn = Turn::Has;
+        if seq >= cursor.next.seq {
+            cursor.add_pending_ahead(&pending);
         }
-        cursor.deferred_ahead += u64::from(pending.position.seq >= cursor.next.seq);
-        self.defer(pending, due);
+        self.defer(pending, publish.due.after_step(now));
     }
 
     /// Takes the deferred publishes of a log up to `until`, which the channel has lacked. Returns
@@ -127,7 +119,7 @@ impl Channel {
     pub(crate) fn drop_older(
         &mut self,
         ends: &BTreeMap<LogId, Position>,
-        is_older: impl Fn(Stamp) -> bool,
+        is_older: impl Fn(&PendingMessage) -> bool,
         wakes: &mut Wakes,
     ) {
         for (&log_id, &end) in ends {
@@ -145,7 +137,7 @@ impl Channel {
         }
         let is_dropped = |pending: &PendingMessage| match ends.get(&pending.log_id) {
             Some(end) => pending.position < *end,
-            None => is_older(pending.stamp()),
+            None => is_older(pending),
         };
         let dropped = self.pending.iter().map(|(_, it)| it).filter(|it| is_dropped(it));
         let dropped = Vec::from_iter(dropped.cloned());
@@ -161,6 +153,14 @@ impl Channel {
     /// Reports to the replicas that the channel does not need these records.
     pub(crate) fn report_finished(&mut self, log_id: LogId, from: u64, until: u64) {
         self.pending.updates.finish(log_id, from, until);
+    }
+
+    /// Reports that for the selected messages of compacted chapters, which no cursor covers.
+    pub(crate) fn report_compacted(&mut self, is_finished: impl Fn(&PendingMessage) -> bool) {
+        let compacted = self.pending.iter().map(|(_, it)| it).filter(|it| it.log_id.is_compacted());
+        for pending in Vec::from_iter(compacted.filter(|it| is_finished(it)).cloned()) {
+            self.pending.updates.finish_one(&pending);
+        }
     }
 
     /// Stops or resumes the deliveries from a chapter that is being handed over to another node.
@@ -334,15 +334,43 @@ impl Channel {
         self.is_dirty = true;
     }
 
+    /// The pending messages that have a copy, each with the position of that.
+    fn with_copies(&self, positions: &BTreeMap<Location, Position>) -> Vec<(Slot, Position)> {
+        let pending = self.pending.iter().filter(|(_, pending)| self.may_move(pending));
+        pending.filter_map(|(at, it)| Some((at, *positions.get(&it.location())?))).collect()
+    }
+
+    /// Reports that each copy in the chapter `to` is in the state of its original. Otherwise a
+    /// failover during a compaction would run finished and cancelled jobs. Returns the seqs of the
+    /// unfinished copies.
+    pub(crate) fn report_copies(
+        &mut self,
+        to: LogId,
+        positions: &BTreeMap<Location, Position>,
+    ) -> Ranges {
+        let seqs_of = |position: &Position| (position.seq, position.seq + 1);
+        let copies = self.with_copies(positions);
+        for &(slot, position) in &copies {
+            self.pending.report_copy(slot, to, position);
+        }
+        let needed = Ranges::from_iter(copies.iter().map(|(_, position)| seqs_of(position)));
+        let all = Ranges::from_iter(positions.values().map(seqs_of));
+        for (from, until) in all.without(&needed).iter() {
+            self.report_finished(to, from, until);
+        }
+        needed
+    }
+
     /// Points compacted messages to their new positions in the log `to`. Returns their new seqs.
+    /// A message stays where it is unless `is_needed` selects the seq of its copy.
     pub(crate) fn point_to(
         &mut self,
         to: LogId,
         positions: &BTreeMap<Location, Position>,
+        is_needed: impl Fn(u64) -> bool,
     ) -> Vec<u64> {
-        let pending = self.pending.iter().filter(|(_, pending)| self.may_move(pending));
-        let moved = pending.filter_map(|(at, it)| Some((at, *positions.get(&it.location())?)));
-        let moved = Vec::from_iter(moved);
+        let mut moved = self.with_copies(positions);
+        moved.retain(|(_, new)| is_needed(new.seq));
         for &(slot, new) in moved.iter() {
             self.pending.move_record(slot, to, new);
         }
@@ -386,11 +414,9 @@ impl Channel {
                 bytes_left = bytes_left.saturating_sub(record.body.len() as u64);
                 cursor.next = record.next;
                 if record.deliver_at == 0 {
-                    let body = Some(record.body.into());
-                    self.pending
-                        .add_ready(PendingMessage { body, ..PendingMessage::new(id, &record) });
+                    self.pending.add_ready(PendingMessage::new(id, &record).with_body(record.body));
                 } else {
-                    cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
+                    cursor.pass_pending(&record);
                 }
                 if left > 0 && bytes_left > 0 {
                     ControlFlow::Continue(())
@@ -418,6 +444,8 @@ impl Channel {
         let mut cursor = self.cursors.take(log_id).unwrap_or(fresh);
         cursor.go_to(step);
         self.cursors.put(log_id, cursor);
+        // A checkpoint with only the changes could not take jumps back.
+        self.write_whole();
     }
 
     /// Lets the cursors pass the messages that a seek to `targets` has left pending ahead of them.
@@ -445,6 +473,7 @@ impl Channel {
             self.cursors.change(log_id, |cursor| {
                 cursor.kept.union(&kept);
                 cursor.deferred_ahead = cursor.kept.count(cursor.next.seq, u64::MAX);
+                cursor.measure_anew();
             });
         }
     }
@@ -462,17 +491,15 @@ impl Channel {
             let is_running = slot.is_in_flight() && !self.exhausted.contains_key(&pending.id);
             // Its worker has not failed, so this must not be the end of its last attempt.
             if is_running && !mutant!(SeekCostsAttempt) {
-                pending.attempts = pending.attempts.saturating_sub(1);
+                let settle = |job: Job| job.settle(pending.id, End::Recalled, &self.rules).0;
+                pending.job = pending.job.map(settle);
             }
             all.push((self.pending.due_at(slot), pending));
         }
+        self.report_compacted(|pending| !keeps(pending));
         self.clear_pending(wakes);
-        for (due, pending) in all {
-            if !keeps(&pending) {
-                if pending.log_id.is_compacted() {
-                    self.pending.updates.finish_one(&pending);
-                }
-            } else if let Some(due) = due {
+        for (due, pending) in all.into_iter().filter(|(_, pending)| keeps(pending)) {
+            if let Some(due) = due {
                 self.defer(pending, due);
             } else {
                 self.pending.add_ready(pending);
@@ -486,6 +513,6 @@ impl Channel {
     pub(crate) fn note_compacted_ids(&mut self) {
         let moved = self.pending.iter().filter(|(_, pending)| pending.log_id.is_compacted());
         self.compacted_ids =
-            moved.map(|(_, pending)| CompactedId::new(pending.log_id, pending.id)).collect();
+            moved.map(|(_, pending)| CompactedId::new(pending.log_id, pending.stamp())).collect();
     }
 }

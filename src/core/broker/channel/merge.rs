@@ -69,7 +69,10 @@ impl Channel {
 
     /// Notes that the records of a log before `end` belong to a replay, and so do not expire.
     pub(crate) fn resume_replay(&mut self, log_id: LogId, end: Position) {
-        self.cursors.change(log_id, |cursor| cursor.new_from = end.min(cursor.end));
+        self.cursors.change(log_id, |cursor| {
+            cursor.new_from = end.min(cursor.end);
+            cursor.measure_anew();
+        });
     }
 
     /// Notes the pending messages of chapters that a seek is going to read again. None may give way

@@ -45,12 +45,6 @@ impl Drop for Order {
     }
 }
 
-/// A message that is requeued with a delay. It keeps its turn.
-pub(super) fn requeued(pending: PendingMessage) -> PendingMessage {
-    mutant!(FreesKeyOnDelayedRequeue, return PendingMessage { turn: Turn::Waits, ..pending });
-    pending
-}
-
 impl Channel {
     /// Applies the channel's policies. `is_held_up` says whether the topic expects chapters with
     /// older messages.
@@ -258,7 +252,13 @@ impl Channel {
             let PendingMessage { key, bytes, .. } = PendingMessage::new(pending.log_id, &record);
             pending.key = key;
             pending.bytes = bytes;
-            if pending.attempts == 0 && record.deliver_at == 0 {
+            // The journal has a message that was read ahead just like an interrupted one. But only
+            // the first of a key can have run.
+            let is_behind = self.pending.key_queues().is_some_and(|it| it.is_busy(key));
+            if is_behind && pending.attempts() == 0 && pending.log_id == LogId::OWN {
+                pending.job = None;
+            }
+            if !pending.has_run() && record.deliver_at == 0 {
                 // A compacted log also has dead letters that were returned, and these do not
                 // expire. Neither does a replay.
                 let cursor = self.cursors.get(pending.log_id);

@@ -3,29 +3,23 @@
 use std::collections::BTreeSet;
 
 use grapevine_storage::{
-    Attempt, ChannelEntry, Disk, Log, LogId, Ranges, SavedChannel, SavedMessage,
+    ChannelEntry, Disk, LogId, Position, PriorAttempts, SavedChannel, SavedCursor, SavedMessage,
 };
 
-use super::{Channel, CompactedId};
+use super::{Channel, RestoredLog};
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
+use crate::job::Job;
 use crate::pending_messages::Slot;
+use crate::progress::Progress;
 use crate::topic::failover::InactiveCursor;
 use crate::topic::recovery::is_in;
 use crate::topic_log::{Age, DeferredPublish, TopicLogs};
 use crate::{Settings, Wakes};
 
 /// A debug build checks a channel at each checkpoint if it has at most this many pending messages.
-const CHECKED_MAX: usize = 1_000;
-
-/// A log that a channel resumes reading after a start or a failover.
-pub(crate) struct RestoredLog<'a, D: Disk> {
-    pub(crate) id: LogId,
-    pub(crate) records: &'a Log<D>,
-    /// Deferred publishes that the channel's saved state may lack.
-    pub(crate) deferred: &'a [DeferredPublish],
-}
+pub(super) const CHECKED_MAX: usize = 1_000;
 
 impl Channel {
     /// The entry for the next checkpoint, if the channel has changed.
@@ -47,6 +41,10 @@ impl Channel {
         }
         let mut entry =
             self.save(now, if with_skips.is_empty() { whole_bytes_max } else { u64::MAX });
+        let with_new_jumps = self.cursors.iter().filter(|(_, it)| it.jumps.has_unsaved());
+        for log_id in Vec::from_iter(with_new_jumps.map(|(log_id, _)| log_id)) {
+            self.cursors.change(log_id, |cursor| cursor.jumps.note_saved());
+        }
         if !with_skips.is_empty() {
             entry.state.cursors.retain(|log_id, _| !with_skips.contains(log_id));
             entry.state.pending.retain(|pending| !with_skips.contains(&pending.log_id));
@@ -59,11 +57,18 @@ impl Channel {
         self.is_dirty |= self.has_grown;
     }
 
+    /// Makes the next checkpoint list all jumps. Release 0.5.0 reads only those of the last one.
+    pub(crate) fn repeat_jumps(&mut self) {
+        if self.cursors.iter().any(|(_, cursor)| cursor.has_many_jumps()) {
+            self.write_whole();
+        }
+    }
+
     /// For a planted bug.
     pub(crate) fn forget_attempts(&mut self) {
         for slot in Vec::from_iter(self.pending.iter().map(|(slot, _)| slot)) {
             if let Some(pending) = self.pending.get_mut(slot) {
-                pending.attempts = 0;
+                pending.job = None;
             }
         }
         self.write_whole();
@@ -84,6 +89,8 @@ impl Channel {
     /// Returns what to write: only the changes, if the channel is large and few have changed.
     fn save(&mut self, now: Now, whole_bytes_max: u64) -> ChannelEntry {
         self.has_grown = false;
+        let jumps = self.cursors.iter().map(|(_, cursor)| cursor.jumps.len()).sum();
+        self.pending.changes.set_jumps(jumps);
         if self.pending.changes.is_noting() {
             self.pending.sweep_changes();
         }
@@ -118,11 +125,11 @@ impl Channel {
         // A list that grows step by step would need up to three times its size for a moment.
         let mut all = Vec::with_capacity(self.pending.len() + inactive.clone().count());
         all.extend(pending.chain(inactive));
-        self.saved_with(all)
+        self.saved_with(all, true)
     }
 
-    fn saved_with(&self, pending: Vec<SavedMessage>) -> SavedChannel {
-        let cursors = self.cursors.iter().map(|(id, cursor)| (id, cursor.saved()));
+    fn saved_with(&self, pending: Vec<SavedMessage>, is_whole: bool) -> SavedChannel {
+        let cursors = self.cursors.iter().map(|(id, cursor)| (id, cursor.saved(is_whole)));
         let inactive = self.inactive.iter().map(|(&id, inactive)| (id, inactive.cursor.clone()));
         SavedChannel {
             is_paused: self.is_paused,
@@ -143,7 +150,7 @@ impl Channel {
             }
         }
         ChannelEntry {
-            state: self.saved_with(changed),
+            state: self.saved_with(changed, false),
             left: Some(self.pending.changes.take_left()),
         }
     }
@@ -170,7 +177,7 @@ impl Channel {
             match (pending.log_id, logs.get(LogId::COMPACTED)) {
                 (LogId::OWN, _) => of_own.pending.push(pending),
                 (LogId::COMPACTED, Some(compacted)) if is_in(&compacted.records, &pending) => {
-                    channel.take_in(&pending, now)
+                    channel.take_in_saved(pending, now)
                 }
                 (LogId::COMPACTED, _) => channel.is_dirty = true,
                 (id, _) => {
@@ -183,7 +190,7 @@ impl Channel {
         channel.note_compacted_ids();
         let cursor = ChannelCursor::new(Age::default(), logs.own.high_watermark);
         let own = RestoredLog { id: LogId::OWN, records: &logs.own.records, deferred };
-        channel.restore(own, cursor, of_own, now);
+        channel.attach(own, cursor, of_own, Progress::default(), now);
         channel
     }
 
@@ -207,92 +214,24 @@ impl Channel {
         self.inactive.clear();
     }
 
-    /// Resumes from `saved` in a chapter that the topic delivers from now on. As after a restart,
-    /// its messages do not count as new ones.
+    /// [Attaches](Self::attach) a chapter that the topic delivers from now on. Without a saved state,
+    /// the channel begins at `first`. As after a restart, its messages do not count as new ones.
     pub(crate) fn add_chapter<D: Disk>(
         &mut self,
         log: RestoredLog<'_, D>,
-        cursor: ChannelCursor,
-        saved: InactiveCursor,
+        (first, cursor): (Position, ChannelCursor),
+        progress: Progress,
         now: Now,
         wakes: &mut Wakes,
-    ) {
-        self.inactive.remove(&log.id);
-        self.restore(log, cursor, saved, now);
+    ) -> PriorAttempts {
+        let journal = self.inactive.remove(&log.id).unwrap_or_else(|| {
+            let cursor = SavedCursor { next: first, known_end: first, ..SavedCursor::default() };
+            InactiveCursor { cursor, pending: Vec::new() }
+        });
+        let late_jobs = self.attach(log, cursor, journal, progress, now);
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
-    }
-
-    /// Resumes reading a log from `saved`. `cursor` has the end of the log, and what other nodes
-    /// know.
-    fn restore<D: Disk>(
-        &mut self,
-        log: RestoredLog<'_, D>,
-        mut cursor: ChannelCursor,
-        saved: InactiveCursor,
-        now: Now,
-    ) {
-        let RestoredLog { id, records: log, deferred } = log;
-        let InactiveCursor { cursor: saved, mut pending } = saved;
-        // After a power failure a chapter may be shorter. The other replicas send the rest.
-        let end = cursor.end;
-        let finished = std::mem::take(&mut cursor.elsewhere);
-        cursor.next = saved.next.max(log.start()).min(end);
-        self.is_dirty |= cursor.next != saved.next;
-        self.has_grown |= saved.known_end != end;
-        cursor.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= end).collect();
-        cursor.take_jumps();
-        cursor.finish_elsewhere(&finished);
-        cursor.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
-        // A seek leaves messages pending ahead of the cursor, and catching up adds them again.
-        pending.sort_unstable_by_key(|it| (it.position, std::cmp::Reverse(it.attempts)));
-        pending.dedup_by_key(|pending| pending.position);
-        let mut unfinished = log.skipped();
-        for seq in pending.iter().map(|pending| pending.position.seq) {
-            unfinished.insert(seq, seq + 1);
-        }
-        for mut pending in pending {
-            let seq = pending.position.seq;
-            if !is_in(log, &pending) || finished.contains(seq) {
-                self.is_dirty = true;
-                continue;
-            }
-            // `elsewhere` counts the deferred publishes that are finished.
-            cursor.deferred_ahead += u64::from(!finished.is_empty() && seq >= cursor.next.seq);
-            // Only a deferred publish that has never come is sure to be passed without this.
-            if seq >= cursor.next.seq
-                && (pending.attempts > 0 || pending.deliver_at == 0 || seq >= saved.known_end.seq)
-            {
-                cursor.kept.insert(seq, seq + 1);
-            }
-            let prior = cursor.prior_attempts.remove(&seq).unwrap_or_default();
-            if prior
-                .is_after(Some(&Attempt { attempts: pending.attempts, due: pending.deliver_at }))
-            {
-                // The end of a delay is not reported to other nodes.
-                let deliver_at = if prior.due > now.wall { prior.due } else { 0 };
-                pending.attempts = prior.attempts;
-                pending.deliver_at = deliver_at;
-            }
-            self.take_in(&pending, now);
-        }
-        let from = saved.known_end.max(cursor.deferred_from);
-        for publish in deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq) {
-            if id.is_chapter()
-                || !self.compacted_ids.contains(&CompactedId::new(id, publish.pending.id))
-            {
-                unfinished.insert(publish.pending.position.seq, publish.pending.position.seq + 1);
-                self.defer_publish(&mut cursor, publish, now);
-            }
-        }
-        // The journal may know of more finished messages than the chapter's saved state. Without
-        // this report, the next primary would repeat all of them behind an unfinished one.
-        let passed = Ranges::from_iter([(log.start().seq, cursor.next.seq)]);
-        for (from, until) in passed.without(&unfinished).without(&finished).iter() {
-            self.report_finished(id, from, until);
-        }
-        cursor.prior_attempts = cursor.prior_attempts.split_off(&cursor.next.seq);
-        self.cursors.put(id, cursor);
+        late_jobs
     }
 
     /// Makes the messages of the compacted log pending that the saved state does not have.
@@ -302,23 +241,9 @@ impl Channel {
         }
         let pending = BTreeSet::from_iter(self.pending.iter().map(|(_, pending)| pending.id));
         for it in moved.iter().filter(|it| !pending.contains(&it.id)) {
-            self.take_in(it, now);
+            self.take_in_saved(*it, now);
         }
         self.is_dirty = true;
-    }
-
-    /// Makes a saved message pending again.
-    fn take_in(&mut self, saved: &SavedMessage, now: Now) {
-        match saved.deliver_at {
-            0 => self.pending.add_ready(PendingMessage::saved(saved)),
-            at => {
-                let turn = if saved.attempts > 0 { Turn::Has } else { Turn::Waits };
-                self.defer(
-                    PendingMessage { turn, ..PendingMessage::saved(saved) },
-                    now.due(at, saved.timestamp),
-                );
-            }
-        }
     }
 
     /// A pending message as the journal has it.
@@ -328,10 +253,16 @@ impl Channel {
         // overtake.
         let due = self.pending.due_at(slot);
         let due = due.filter(|_| pending.turn != Turn::Has || pending.has_run());
+        // Ahead of the cursor, a job without attempts would also be taken for a deferred publish.
+        // The cursor would then read its record, and deliver it a second time.
+        let is_kept = |cursor: &ChannelCursor| cursor.kept.contains(pending.position.seq);
+        let has_no_attempts = pending.has_run() && pending.attempts() == 0;
+        let is_ambiguous = has_no_attempts && self.cursors.get(pending.log_id).is_some_and(is_kept);
+        let due = due.filter(|_| !is_ambiguous);
         let (timestamp, deliver_at) =
             due.map_or((pending.timestamp, 0), |due| due.stored(pending.timestamp, now));
-        let PendingMessage { log_id, position, id, attempts, .. } = *pending;
-        let attempts = self.pending.attempts_to_store(slot, attempts);
+        let PendingMessage { log_id, position, id, job, .. } = *pending;
+        let attempts = self.pending.job_to_store(slot, job).map_or(0, Job::attempts);
         SavedMessage { log_id, position, id, attempts, timestamp, deliver_at }
     }
 }

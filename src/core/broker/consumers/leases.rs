@@ -25,7 +25,7 @@ impl Consumers {
         let deadlines = Deadlines::new(entry.deadline, entry.delivered_at + timeout_max, timeout);
         let is_direct = receipt.is_none() && consumer.worker_state.is_none();
         let owner = if is_direct { Owner::Here } else { Owner::Unknown };
-        let lease = JobLease::new(id, serial, entry.pending.attempts, deadlines)
+        let lease = JobLease::new(id, serial, entry.pending.attempts(), deadlines)
             .with_timestamp(Some(entry.pending.timestamp))
             .with_owner(owner);
 

@@ -80,7 +80,7 @@ fn a_requeue_of_the_last_attempt_makes_a_dead_letter() {
 }
 
 #[test]
-fn a_limit_that_is_lowered_to_one_does_not_take_back_a_failed_attempt() {
+fn an_interrupted_attempt_is_repeated_also_after_the_limit_was_lowered_to_one() {
     let interruptions: [fn(&mut Bench); 2] = [Bench::restart, |bench| {
         bench.with(|topic, now, wakes| topic.lease_in_flight(Moving::All, now, wakes));
         bench.set_ready(1, 0);
@@ -95,6 +95,11 @@ fn a_limit_that_is_lowered_to_one_does_not_take_back_a_failed_attempt() {
         bench.set_rules(attempts(1));
         interrupt(&mut bench);
         bench.pass(MINUTE + 2 * SECOND);
+        assert_eq!(bench.dead_letters().len(), 0);
+
+        bench.connect(2, 1);
+        let job = bench.job();
+        bench.requeue(&job, SECOND);
         assert_eq!(bench.dead_letters().len(), 1);
     }
 }

@@ -24,8 +24,8 @@ impl Head {
 pub(crate) struct Cut<'a> {
     /// Number of messages beyond the queue's maximum.
     excess: u64,
-    /// Messages below this offset exceed the queue's limit in bytes.
-    below: u64,
+    /// Number of bytes beyond the queue's maximum.
+    excess_bytes: u64,
     /// Messages above this id stay for now, because another log has older ones.
     until_id: u64,
     /// Messages published before this time are too old.
@@ -36,23 +36,15 @@ pub(crate) struct Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
-    /// `waiting` is the size of the queue in one log, which ends at `end`. `newer` is its size in
-    /// all newer logs.
-    pub(crate) fn new(
-        rules: Rules,
-        waiting: Waiting,
-        newer: Waiting,
-        end: Position,
-        now: Now,
-        steps: &'a ClockSteps,
-    ) -> Self {
+    /// `waiting` is the size of the queue, without the logs that are older than the one to cut.
+    pub(crate) fn new(rules: Rules, waiting: Waiting, now: Now, steps: &'a ClockSteps) -> Self {
         let drops = rules.overflow == Some(Overflow::DropOldest);
         let (messages_max, bytes_max) =
             if drops { (rules.max_messages, rules.max_bytes) } else { (None, None) };
         let ttl = rules.message_ttl.map(|ttl| i64::try_from(ttl.as_nanos()).unwrap_or(i64::MAX));
         Self {
-            excess: messages_max.map_or(0, |max| waiting.and(newer).messages().saturating_sub(max)),
-            below: bytes_max.map_or(0, |max| (end.offset + newer.bytes()).saturating_sub(max)),
+            excess: messages_max.map_or(0, |max| waiting.messages().saturating_sub(max)),
+            excess_bytes: bytes_max.map_or(0, |max| waiting.bytes().saturating_sub(max)),
             until_id: u64::MAX,
             expired_before: ttl.map_or(i64::MIN, |ttl| now.wall.saturating_sub(ttl)),
             now,
@@ -63,14 +55,7 @@ impl<'a> Cut<'a> {
 
     /// Creates a cut that drops messages only for their age.
     pub(crate) fn by_age(rules: Rules, now: Now, steps: &'a ClockSteps) -> Self {
-        Self::new(
-            Rules { overflow: None, ..rules },
-            Waiting::default(),
-            Waiting::default(),
-            Position::default(),
-            now,
-            steps,
-        )
+        Self::new(Rules { overflow: None, ..rules }, Waiting::default(), now, steps)
     }
 
     /// Spares the messages above an id, unless they are too old.
@@ -79,9 +64,9 @@ impl<'a> Cut<'a> {
         self
     }
 
-    /// Whether a queue that begins at `next` has more messages or bytes than its maximum.
-    pub(crate) const fn is_too_long(&self, next: Position) -> bool {
-        self.excess > 0 || next.offset < self.below
+    /// Whether the queue has more messages or bytes than its maximum.
+    pub(crate) const fn is_too_long(&self) -> bool {
+        self.excess > 0 || self.excess_bytes > 0
     }
 
     /// Whether messages of a queue that begins at `next` may be too old. Reads no message.
@@ -97,8 +82,7 @@ impl<'a> Cut<'a> {
 
     pub(crate) fn is_due(&self, record: &Record<'_>) -> bool {
         mutant!(DropsAllWhenFull, return true);
-        self.is_too_long(record.position) && record.id <= self.until_id
-            || self.is_expired(Stamp::of(record))
+        self.is_too_long() && record.id <= self.until_id || self.is_expired(Stamp::of(record))
     }
 
     pub(crate) fn count(&mut self, record: &Record<'_>) {
@@ -107,13 +91,14 @@ impl<'a> Cut<'a> {
         } else {
             self.dropped.overflow += 1;
         }
-        self.excess = self.excess.saturating_sub(1);
+        self.subtract(record.position, record.next);
     }
 
-    /// Subtracts missing records from `excess`. The queue has counted them, but a crash has removed
-    /// them from the log.
-    pub(crate) fn pass_lost(&mut self, from: Position, to: Position) {
+    /// Subtracts records from the excess. The queue also counts those that a crash has removed from
+    /// the log.
+    pub(crate) fn subtract(&mut self, from: Position, to: Position) {
         self.excess = self.excess.saturating_sub(to.seq.saturating_sub(from.seq));
+        self.excess_bytes = self.excess_bytes.saturating_sub(to.offset.saturating_sub(from.offset));
     }
 
     /// Returns whether `record` must be dropped, and counts it if so.

@@ -32,6 +32,10 @@ impl Waiting {
         Self { messages: self.messages - less.messages, bytes: self.bytes - less.bytes }
     }
 
+    pub(crate) const fn without_bytes(self, bytes: u64) -> Self {
+        Self { messages: self.messages, bytes: self.bytes.saturating_sub(bytes) }
+    }
+
     pub(crate) const fn messages(self) -> u64 {
         self.messages
     }

@@ -41,11 +41,19 @@ pub(crate) struct Changes {
     left: Vec<(LogId, u64)>,
     /// Length of `slots` that triggers a sweep.
     sweep_at: usize,
+    /// The jumps of the channel at its last checkpoint, which a whole one writes too.
+    jumps: usize,
 }
 
 impl Default for Changes {
     fn default() -> Self {
-        Self { is_noting: false, slots: Vec::new(), left: Vec::new(), sweep_at: STALE_SLOTS_MAX }
+        Self {
+            is_noting: false,
+            slots: Vec::new(),
+            left: Vec::new(),
+            sweep_at: STALE_SLOTS_MAX,
+            jumps: 0,
+        }
     }
 }
 
@@ -57,7 +65,15 @@ impl Changes {
 
     /// Makes the next checkpoint a whole one.
     pub(crate) fn write_all(&mut self) {
-        *self = Self::default();
+        *self = Self { jumps: self.jumps, ..Self::default() };
+    }
+
+    pub(crate) const fn set_jumps(&mut self, jumps: usize) {
+        self.jumps = jumps;
+    }
+
+    pub(crate) const fn jumps(&self) -> usize {
+        self.jumps
     }
 
     /// Starts recording, after a whole checkpoint.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use grapevine_protocol::Moment;
 use grapevine_storage::LogId;
 
+use super::record_filter::RecordFilter;
 use crate::clock::Due;
 use crate::in_flight::PendingMessage;
 
@@ -28,11 +29,29 @@ pub(super) const fn key_of((pending, due): &Entry) -> Key {
     (due.moment(), pending.log_id, pending.position.seq)
 }
 
+/// Some messages, sorted by their keys.
+#[derive(Debug, Default)]
+struct List {
+    entries: VecDeque<Entry>,
+    /// The records of all messages that it has had since it was made.
+    records: RecordFilter,
+}
+
+impl List {
+    fn of(entries: VecDeque<Entry>) -> Self {
+        let mut records = RecordFilter::default();
+        for (pending, _) in &entries {
+            records.add(pending.position.seq);
+        }
+        Self { entries, records }
+    }
+}
+
 /// Deferred messages, ordered by their keys.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
     /// Each list has the messages from its key up to the key of the next list. None is empty.
-    lists: BTreeMap<Key, VecDeque<Entry>>,
+    lists: BTreeMap<Key, List>,
     len: usize,
 }
 
@@ -49,7 +68,9 @@ impl Deferred {
     /// Adds a message. Returns the one that had the same key.
     pub(super) fn insert(&mut self, entry: Entry) -> Option<Entry> {
         let key = key_of(&entry);
-        let list = self.lists.entry(self.start_of(key)).or_default();
+        let whole = self.lists.entry(self.start_of(key)).or_default();
+        whole.records.add(entry.0.position.seq);
+        let list = &mut whole.entries;
         let index = match list.binary_search_by_key(&key, key_of) {
             Ok(index) => return Some(std::mem::replace(&mut list[index], entry)),
             Err(index) => index,
@@ -65,26 +86,26 @@ impl Deferred {
             // An allocator may keep the whole block of a list that only shrinks.
             let mut lower = VecDeque::with_capacity(list.len());
             lower.append(list);
-            *list = lower;
-            self.lists.insert(key_of(&upper[0]), upper);
+            *whole = List::of(lower);
+            self.lists.insert(key_of(&upper[0]), List::of(upper));
         }
         None
     }
 
     pub(super) fn get(&self, key: Key) -> Option<&Entry> {
-        let (_, list) = self.lists.range(..=key).next_back()?;
+        let (_, List { entries: list, .. }) = self.lists.range(..=key).next_back()?;
         list.get(list.binary_search_by_key(&key, key_of).ok()?)
     }
 
     /// The caller must not change the message's position.
     pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut PendingMessage> {
-        let (_, list) = self.lists.range_mut(..=key).next_back()?;
+        let (_, List { entries: list, .. }) = self.lists.range_mut(..=key).next_back()?;
         let index = list.binary_search_by_key(&key, key_of).ok()?;
         Some(&mut list[index].0)
     }
 
     pub(super) fn remove(&mut self, key: Key) -> Option<Entry> {
-        let (&start, list) = self.lists.range_mut(..=key).next_back()?;
+        let (&start, List { entries: list, .. }) = self.lists.range_mut(..=key).next_back()?;
         let entry = list.remove(list.binary_search_by_key(&key, key_of).ok()?)?;
         if list.is_empty() {
             self.lists.remove(&start);
@@ -93,9 +114,17 @@ impl Deferred {
         Some(entry)
     }
 
+    /// The key of the message with this record. That looks into few of the lists.
+    pub(super) fn find(&self, log_id: LogId, seq: u64) -> Option<Key> {
+        let wanted = RecordFilter::place_of(seq);
+        let lists = self.lists.values().filter(|list| list.records.may_have(wanted));
+        let mut keys = lists.flat_map(|list| &list.entries).map(key_of);
+        keys.find(|key| (key.1, key.2) == (log_id, seq))
+    }
+
     /// The key of the message that is due first.
     pub(super) fn first_key(&self) -> Option<Key> {
-        self.lists.first_key_value()?.1.front().map(key_of)
+        self.lists.first_key_value()?.1.entries.front().map(key_of)
     }
 
     /// Takes out the messages that `is_taken` selects.
@@ -104,7 +133,7 @@ impl Deferred {
         is_taken: impl Fn(&PendingMessage) -> bool,
     ) -> Vec<PendingMessage> {
         let mut taken = Vec::new();
-        self.lists.retain(|_, list| {
+        self.lists.retain(|_, List { entries: list, .. }| {
             let before = taken.len();
             taken.extend(list.iter().map(|(it, _)| it).filter(|it| is_taken(it)).cloned());
             if taken.len() > before {
@@ -119,7 +148,7 @@ impl Deferred {
 
     /// Gives each message another due time.
     pub(super) fn change_times(&mut self, change: impl Fn(Due) -> Due) {
-        for (pending, due) in std::mem::take(self).lists.into_values().flatten() {
+        for (pending, due) in std::mem::take(self).lists.into_values().flat_map(|it| it.entries) {
             self.insert((pending, change(due)));
         }
     }
@@ -127,13 +156,13 @@ impl Deferred {
     /// The messages after the key `last`, or all of them.
     pub(super) fn after(&self, last: Option<Key>) -> impl Iterator<Item = &Entry> {
         let start = last.map_or(LOWEST_KEY, |key| self.start_of(key));
-        let all = self.lists.range(start..).flat_map(|(_, list)| list);
+        let all = self.lists.range(start..).flat_map(|(_, list)| &list.entries);
         all.skip_while(move |entry| Some(key_of(entry)) <= last)
     }
 
     /// The caller must not change their positions.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut PendingMessage> {
-        self.lists.values_mut().flatten().map(|(pending, _)| pending)
+        self.lists.values_mut().flat_map(|list| &mut list.entries).map(|(pending, _)| pending)
     }
 }
 
@@ -178,6 +207,8 @@ mod tests {
             let next = model.range(key..).copied().find(|it| *it > key);
             assert_eq!(deferred.after(Some(key)).next().map(key_of), next);
             assert_eq!(deferred.len(), model.len());
+            let of_record = model.iter().copied().find(|it| it.2 == key.2);
+            assert_eq!(deferred.find(key.1, key.2), of_record);
         }
         assert!(deferred.lists.len() > 3);
         assert!(deferred.after(None).map(key_of).eq(model));
@@ -191,8 +222,9 @@ mod tests {
             for seq in 0..10_000 {
                 deferred.insert(entry(seq, rng.random_range(0..jitter)));
             }
-            let places: usize = deferred.lists.values().map(VecDeque::capacity).sum();
-            assert!(places * size_of::<Entry>() <= 105 * deferred.len(), "{places}");
+            let places: usize = deferred.lists.values().map(|it| it.entries.capacity()).sum();
+            let bytes = places * size_of::<Entry>() + deferred.lists.len() * size_of::<List>();
+            assert!(bytes <= 100 * deferred.len(), "{bytes}");
         }
     }
 }

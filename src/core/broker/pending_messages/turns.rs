@@ -64,7 +64,7 @@ impl PendingMessages {
 
     /// Puts a message into the queue of its key.
     pub(crate) fn add_behind(&mut self, mut pending: PendingMessage) {
-        if pending.turn == Turn::Has || pending.attempts > 0 {
+        if pending.turn == Turn::Has || pending.has_run() {
             pending.turn = Turn::Waits;
         }
         self.enter(&pending);
@@ -76,7 +76,7 @@ impl PendingMessages {
 
     /// Whether a message that is due, or is given back, must wait in its key queue.
     pub(super) fn must_queue(&self, pending: &PendingMessage) -> bool {
-        mutant!(DeferredIgnoresKey && pending.attempts == 0, return false);
+        mutant!(DeferredIgnoresKey && !pending.has_run(), return false);
         let Some(queues) = self.key_queues() else { return false };
         pending.turn != Turn::Has || pending.key == UNKNOWN_KEY || queues.turns(pending.key) != 1
     }

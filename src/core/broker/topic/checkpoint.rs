@@ -51,6 +51,7 @@ impl<D: Disk> Topic<D> {
         self.unsaved.compare_high_watermark(self.logs.own.high_watermark);
         for channel in self.channels.values_mut() {
             channel.touch_grown();
+            channel.repeat_jumps();
         }
     }
 
@@ -157,9 +158,11 @@ impl<D: Disk> Topic<D> {
         let mut forgotten = Vec::new();
         for &(id, floor) in &checkpoint.floors {
             // A channel may have been rewound since the checkpoint was taken.
-            let floor = floor.min(self.floor(id));
+            let first_unfinished = self.floor(id);
+            let floor = floor.min(first_unfinished);
             let Some(log) = self.logs.get_mut(id) else { continue };
             log.unsaved.take_if(|_| is_written);
+            log.index.forget_before(first_unfinished);
             if self.keeps_finished {
                 continue;
             }

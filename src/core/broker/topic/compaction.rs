@@ -14,7 +14,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Batch, Disk, Log, LogId, Position, Record, SegmentInfo, StoredMessage};
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{
+    Batch, Disk, Log, LogId, Position, Ranges, Record, SegmentInfo, StoredMessage,
+};
 
 use crate::chapter::Role;
 use crate::chapters::Purpose;
@@ -99,7 +102,7 @@ impl<D: Disk> Topic<D> {
                 log.unsaved = Some(log.unsaved.map_or(position, |before| before.min(position)));
             }
         }
-        self.point_to(LogId::COMPACTED, &positions);
+        self.point_to(LogId::COMPACTED, &positions, |_, _| true);
         result.map(|()| true)
     }
 
@@ -125,10 +128,22 @@ impl<D: Disk> Topic<D> {
         let id = self.open_chapter(Purpose::Compaction, replication)?;
         let (positions, result) = self.append_moved(id, read);
         let end = self.logs.get(id).map(|log| log.records.end()).unwrap_or_default();
+        let needed = self.report_copies(id, &positions);
         let to = self.ship(id, end, replication);
-        self.moves.begin(Move { to, places: positions });
+        self.moves.begin(Move { to, places: positions, needed });
         result.inspect_err(|_| self.abort_compaction())?;
         Ok(Some(to))
+    }
+
+    /// Reports what each channel has done with the messages that were copied to the chapter `to`.
+    /// Returns the seqs of the copies that it needs.
+    fn report_copies(
+        &mut self,
+        to: LogId,
+        positions: &BTreeMap<Location, Position>,
+    ) -> BTreeMap<ChannelName, Ranges> {
+        let channels = self.channels.iter_mut();
+        channels.map(|(name, it)| (name.clone(), it.report_copies(to, positions))).collect()
     }
 
     /// Whether a compaction is waiting for its new records to be replicated.
@@ -145,25 +160,27 @@ impl<D: Disk> Topic<D> {
             let end = Position { seq: old.position.seq + 1, ..old.position };
             replication.replica_count_with_absent(name(old.log_id)?, end)
         };
-        let is_replicated = |Move { to, places }: &Move| {
+        let is_replicated = |Move { to, places, .. }: &Move| {
             mutant!(FinishesCompactedEarly, return true);
             let new_count = name(to.log_id).and_then(|it| replication.replica_count(it, to.end));
             new_count >= places.keys().map(old_count).max().flatten()
         };
-        let Some(Move { to, mut places }) = self.moves.finish_if(is_replicated) else {
+        let Some(Move { to, mut places, needed }) = self.moves.finish_if(is_replicated) else {
             return false;
         };
         // If this node was demoted for a chapter meanwhile, another node delivers its messages.
         let is_primary = |id| self.logs.get(id).is_some_and(|it| it.role() == Some(Role::Primary));
         places.retain(|old, _| is_primary(old.log_id));
-        self.point_to(to.log_id, &places);
+        // A seek may have brought a message back whose copy is finished. It keeps its old record.
+        let is_needed = |name: &str, seq| needed.get(name).is_some_and(|it| it.contains(seq));
+        self.point_to(to.log_id, &places, is_needed);
         true
     }
 
     /// Aborts the pending compaction, so that its messages stay at their old positions.
     pub fn abort_compaction(&mut self) {
         if let Some(log_id) = self.moves.abort() {
-            self.point_to(log_id, &BTreeMap::new());
+            self.point_to(log_id, &BTreeMap::new(), |_, _| false);
         }
     }
 
@@ -193,7 +210,7 @@ impl<D: Disk> Topic<D> {
         let Some(log) = self.logs.get_mut(id) else { return Ok(None) };
         let mut batch = Batch::new();
         for letter in letters {
-            batch.push_message(&letter.moved());
+            batch.push_message(letter);
         }
         let first = log.records.append(&mut batch, 0, 0, 0)?;
         let mut all = Vec::new();
@@ -368,11 +385,21 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Points all channels to the new positions of their messages, including those in flight.
-    fn point_to(&mut self, to: LogId, positions: &BTreeMap<Location, Position>) {
+    /// `is_needed` says whether a channel takes the copy with a seq.
+    fn point_to(
+        &mut self,
+        to: LogId,
+        positions: &BTreeMap<Location, Position>,
+        is_needed: impl Fn(&str, u64) -> bool,
+    ) {
         let mut needed = BTreeMap::new();
         if !positions.is_empty() {
+            sometimes!("messages_compacted");
+            let count = positions.len();
+            topic_decision!(self.name, "compacts {count} messages, to free their old files");
             for (name, channel) in &mut self.channels {
-                needed.insert(name.clone(), channel.point_to(to, positions));
+                let moved = channel.point_to(to, positions, |seq| is_needed(name, seq));
+                needed.insert(name.clone(), moved);
             }
         }
         self.pass_compacted(to, |name| needed.remove(name).unwrap_or_default());
@@ -420,7 +447,9 @@ impl ReadRecords {
             }
             log.read_one(location.position, &mut |record| {
                 let mut batch = Batch::new();
-                batch.push_message(&record.message().compacted());
+                // It keeps its dedup id, by which its publisher can find it. That renews no window,
+                // because it keeps its timestamp too.
+                batch.push_message(&record.message());
                 records.push((location, batch));
                 bytes += record.body.len() as u64;
             })?;

@@ -8,8 +8,10 @@ use std::ops::ControlFlow;
 use grapevine_storage::{Disk, Log, LogId, Position};
 
 use super::gauge::first_at;
+use super::returned::stamp_of_entry;
 use crate::chapter::Role;
 use crate::clock::{Now, Stamp};
+use crate::in_flight::PendingMessage;
 use crate::topic::{Topic, Wakes};
 
 /// Where the messages end that `is_older` selects at the beginning of a log. It reads the first
@@ -30,7 +32,7 @@ pub fn end_of_older<D: Disk>(
         firsts.iter().take_while(|it| first_at(log, **it, &mut None).is_some_and(&is_older));
     let mut end = older.last().copied().unwrap_or_else(|| log.start());
     log.read(end, u64::MAX, &mut |record| {
-        if !is_older(Stamp::of(&record)) {
+        if !is_older(stamp_of_entry(&record)) {
             return ControlFlow::Break(());
         }
         end = record.next;
@@ -54,9 +56,15 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
     ) -> io::Result<()> {
         let ends = self.ends_of_older(cutoff, now)?;
-        let steps = &self.settings.clock_steps;
+        let steps = self.settings.clock_steps.clone();
+        let is_older = |it: &PendingMessage| steps.published(it.stamp(), now) < cutoff;
+        let returned = self.returned_since(channel, cutoff, is_older);
         if let Some(channel) = self.channels.get_mut(channel) {
-            channel.drop_older(&ends, |stamp| steps.published(stamp, now) < cutoff, wakes);
+            channel.drop_older(
+                &ends,
+                |it| is_older(it) && !returned.contains(&it.location()),
+                wakes,
+            );
             self.next_due = self.next_due.min(channel.next_due());
         }
         Ok(())
@@ -85,8 +93,7 @@ impl<D: Disk> Topic<D> {
         for (id, log) in self.logs.iter_mut() {
             if !id.is_compacted() && log.role() != Some(Role::Demoted) {
                 let is_older = |stamp| steps.published(stamp, now) < cutoff;
-                let is_compacted = log.is_compacted_chapter();
-                ends.insert(id, end_of_older(&mut log.records, is_compacted, is_older)?);
+                ends.insert(id, end_of_older(&mut log.records, false, is_older)?);
             }
         }
         Ok(ends)

@@ -105,7 +105,7 @@ impl<D: Disk> Topic<D> {
                         letters.push(DeadLetter {
                             channel: name.clone(),
                             message,
-                            attempts: pending.attempts,
+                            attempts: pending.attempts(),
                             reason: cause.reason(),
                             detail: cause.detail().to_owned(),
                         });
@@ -239,9 +239,8 @@ impl<D: Disk> Topic<D> {
                 first,
                 gap.map_or(u64::MAX, |(from, _)| from),
                 &mut |record: Record<'_>| {
-                    // A letter that is stored again is neither a deferred publish nor a repeat.
-                    let letter =
-                        StoredMessage { deliver_at: 0, dedup_id: None, ..record.message() };
+                    // A letter that is stored again is no deferred publish.
+                    let letter = StoredMessage { deliver_at: 0, ..record.message() };
                     letters.push(letter.into_owned());
                     bytes += record.body.len();
                     end = BacklogEnd { log_id: id, position: record.next };

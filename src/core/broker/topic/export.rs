@@ -99,9 +99,11 @@ impl<D: Disk> Topic<D> {
 
     fn plan_unfinished(&self, bytes_max: u64) -> Option<Messages> {
         let own = &self.logs.own;
-        if let Some(copy) =
-            PendingCopy::of(self.waiting_unreplicated(), self.is_ordered(), self.moved_max())
-        {
+        if let Some(copy) = PendingCopy::of(
+            self.waiting_unreplicated(),
+            self.is_ordered(),
+            self.settings.order.moved_max,
+        ) {
             Some(Messages::Pending(copy))
         } else if let Some(copy) = RangeCopy::of_unread(self.durable_channels(), bytes_max) {
             Some(Messages::Unread(copy))
@@ -120,7 +122,8 @@ impl<D: Disk> Topic<D> {
         let is_older = |it: &PendingMessage| it.log_id != LogId::OWN || it.position < file.start;
         if self.waiting_unreplicated().any(is_older) {
             let waiting = self.waiting_unreplicated().filter(|it| is_ordered || is_older(it));
-            if let Some(copy) = PendingCopy::of(waiting, is_ordered, self.moved_max()) {
+            if let Some(copy) = PendingCopy::of(waiting, is_ordered, self.settings.order.moved_max)
+            {
                 return Messages::Pending(copy);
             }
         }
@@ -261,7 +264,7 @@ impl<D: Disk> Topic<D> {
         if is_retained && self.retains_in_chapters() {
             known.channels.insert(Reader::Retention, Ranges::new());
         }
-        if matches!(export.messages(), Messages::Pending(copy) if !copy.is_sorted_by_time()) {
+        if matches!(export.messages(), Messages::Pending(copy) if copy.is_compacted()) {
             known.channels.insert(Reader::Compacted, Ranges::all());
         }
         // The originals have had these replays. A list without readers must stay empty.
@@ -274,6 +277,9 @@ impl<D: Disk> Topic<D> {
     /// Drops the originals of an export. `chapter` has the copies, unless the export is empty. It
     /// is inactive until it is added, so that it notices a channel that is emptied or deleted.
     pub fn end_export(&mut self, export: &Export, chapter: Option<ChapterName>) {
+        if let Some(chapter) = chapter {
+            topic_decision!(self.name, "exports chapter {chapter}, so that messages can move");
+        }
         self.take_copy();
         let mut backlog_from = None;
         match export.messages() {

@@ -15,12 +15,13 @@ use grapevine_storage::{
     Reader, SavedChapter, SavedCursor, SavedMessage,
 };
 
-use crate::catch_up::Progress;
 use crate::channel::RestoredLog;
 use crate::chapter::{ChapterInfo, ListedChannel, Role};
 use crate::chapters::Purpose;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
+use crate::in_flight::PendingMessage;
+use crate::progress::FoundRecords;
 use crate::replay_marks::replays_of;
 use crate::topic::{Topic, Wakes};
 use crate::topic_log::{DeferredPublish, TopicLog};
@@ -49,6 +50,11 @@ impl KnownChapter {
     /// The listed channels, and what each has finished.
     pub(crate) fn listed(&self) -> impl Iterator<Item = (&ChannelName, &Ranges)> {
         self.channels.iter().filter_map(|(reader, done)| Some((reader.channel()?, done)))
+    }
+
+    /// Whether compaction or a return from the dead letters has written its records.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.channels.contains_key(&Reader::Compacted)
     }
 
     /// Whether the list of channels is lost. A chapter that really began without a channel would
@@ -88,7 +94,7 @@ pub struct Searched<D: Disk> {
     deferred: Vec<DeferredPublish>,
     /// For the seqs at which a channel or the backlog may begin, the position to read from.
     positions: BTreeMap<u64, Position>,
-    progress: Progress,
+    found: FoundRecords,
 }
 
 impl<D: Disk> Searched<D> {
@@ -138,17 +144,14 @@ impl<D: Disk> Searched<D> {
             })?;
         }
         log.go_idle();
-        Ok(Self { log, from, is_unread, deferred, positions, progress: Progress::default() })
+        Ok(Self { log, from, is_unread, deferred, positions, found: FoundRecords::default() })
     }
 
-    /// Finds how far the channels have got on other nodes. `saved` has their positions in the
-    /// journal.
-    pub(crate) fn catch_up(
+    /// Reads the records that become pending. `saved` has the channels' positions in the journal.
+    pub(crate) fn find_jobs(
         &mut self,
         known: &KnownChapter,
         saved: &BTreeMap<ChannelName, Position>,
-        moved_max: usize,
-        now: Now,
     ) -> io::Result<()> {
         let Self { log, from, positions, .. } = self;
         let start = log.start();
@@ -157,14 +160,7 @@ impl<D: Disk> Searched<D> {
             Some(position) => (*position).clamp(start, end),
             None => first_unfinished(positions, finished, *from, start..end),
         };
-        let deferred = (!self.is_unread).then_some(&self.deferred[..]);
-        self.progress = Progress::find(log, known, deferred, moved_max, start_of)?;
-        // A deferred publish may have failed long before its channel reaches it.
-        if self.is_unread && self.progress.has_left_attempts_out() {
-            self.is_unread = false;
-            self.deferred = DeferredPublish::all_from(LogId::OWN, log, start, now)?;
-            self.progress = Progress::find(log, known, Some(&self.deferred), moved_max, start_of)?;
-        }
+        self.found = FoundRecords::read(log, known, start_of)?;
         log.go_idle();
         Ok(())
     }
@@ -213,11 +209,6 @@ fn first_unfinished(
 }
 
 impl<D: Disk> Topic<D> {
-    /// See [`OrderLimits::moved_max`](crate::OrderLimits::moved_max).
-    pub(crate) fn moved_max(&self) -> usize {
-        self.settings.order.moved_max
-    }
-
     /// The channels' positions in an inactive chapter, as the journal has them.
     pub(crate) fn saved_positions(&self, name: ChapterName) -> BTreeMap<ChannelName, Position> {
         let Some(id) = self.chapters.inactive_id(name) else { return BTreeMap::new() };
@@ -262,6 +253,21 @@ impl<D: Disk> Topic<D> {
             && let Some(channel) = self.channels.get_mut(channel)
         {
             channel.set_inactive(id, None);
+        }
+    }
+
+    /// Gives an inactive chapter the id of a compacted log, if it is compacted and has another one.
+    /// An export and release 0.5.0 choose the id without a look at its state.
+    pub(crate) fn renumber_compacted(&mut self, name: ChapterName, known: &mut KnownChapter) {
+        let id = self.chapters.inactive_id(name);
+        let Some(old) = id.filter(|id| known.is_compacted() && !id.is_compacted()) else { return };
+        for channel in Vec::from_iter(self.channels.keys().cloned()) {
+            self.add_saved_attempts(name, &channel, known);
+            self.forget_position(name, &channel);
+        }
+        if let Some(saved) = self.chapters.remove_inactive(old) {
+            let id = self.next_log_id(Purpose::Compaction);
+            self.chapters.add_inactive(id, saved);
         }
     }
 
@@ -377,22 +383,34 @@ impl<D: Disk> Topic<D> {
         if self.is_exiting || self.logs.id_of(name).is_some() {
             return Err(io::Error::other("the topic is closing, or has the chapter already"));
         }
-        let id =
-            self.chapters.inactive_id(name).unwrap_or_else(|| self.next_log_id(Purpose::Publishes));
+        let is_compacted = known.is_compacted() && !mutant!(ReplaysCompactedCopies);
+        let purpose = if is_compacted { Purpose::Compaction } else { Purpose::Publishes };
+        let id = self.chapters.inactive_id(name).unwrap_or_else(|| self.next_log_id(purpose));
         let saved = self.chapters.remove_inactive(id);
+        let reason =
+            if saved.is_some() { "the journal has it" } else { "it comes from another node" };
+        let jobs: usize = known.prior_attempts.values().map(PriorAttempts::len).sum();
+        topic_decision!(self.name, "attaches chapter {name} with {jobs} jobs, because {reason}");
+        if is_compacted {
+            sometimes!("compacted_chapter_attached");
+        }
         self.stop_awaiting(name);
         for publish in searched.deferred.iter_mut() {
             publish.pending.log_id = id;
         }
 
-        let Searched { mut log, from, is_unread, mut deferred, positions, progress } = searched;
+        let Searched { mut log, from, is_unread, mut deferred, positions, found } = searched;
         let start = log.start();
         let end = log.end();
         let reported = position_of(&positions, known.backlog_from(), start..end);
         let backlog_from = backlog_from(&known, saved.as_ref(), reported);
         let high_watermark = backlog_from.map_or(end, |from| from.clamp(start, end));
-        let chapter =
+        let mut chapter =
             chapter_info(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
+        if id.is_compacted() && chapter.is_retained() {
+            // Release 0.5.0 has retained these copies. Nothing else would ever end that.
+            chapter.retain_from(end.seq, high_watermark.seq);
+        }
         log.set_replicated(chapter.role != Role::LocalOnly);
         let mut log = TopicLog::new(log, high_watermark, Some(chapter));
         log.deferred =
@@ -411,13 +429,12 @@ impl<D: Disk> Topic<D> {
         for (name, channel) in &mut self.channels {
             let saved_end = channel.inactive(id).map(|saved| saved.cursor.known_end);
             if saved_end.is_some() || chapter.is_listed(name) {
-                let ListedChannel { finished, prior_attempts } = chapter.take_known(name);
+                let finished = chapter.take_finished(name);
+                let prior_attempts = chapter.take_jobs(name);
                 let first =
                     first_unfinished(&positions, &finished, from, start..end).min(high_watermark);
-                let saved = progress.advance(name, id, channel.inactive(id), first, high_watermark);
+                let progress = found.progress(name, id, finished, prior_attempts);
                 let mut cursor = ChannelCursor::new(age, high_watermark);
-                cursor.elsewhere = finished;
-                cursor.prior_attempts = prior_attempts;
                 cursor.deferred_from = if is_unread {
                     high_watermark
                 } else if saved_end.unwrap_or(first) < from {
@@ -426,7 +443,9 @@ impl<D: Disk> Topic<D> {
                     start
                 };
                 let restored = RestoredLog { id, records: &log.records, deferred: &deferred };
-                channel.add_chapter(restored, cursor, saved, now, wakes);
+                let late_jobs =
+                    channel.add_chapter(restored, (first, cursor), progress, now, wakes);
+                chapter.await_records(name, late_jobs);
                 self.next_due = self.next_due.min(channel.next_due());
             }
             if has_backlog {
@@ -435,6 +454,28 @@ impl<D: Disk> Topic<D> {
         }
         self.release_all(now, wakes);
         Ok(created)
+    }
+
+    /// Gives their jobs to records of a chapter that were missing or damaged when it was attached.
+    /// The flag of a record says whether it is a deferred publish.
+    pub(crate) fn attach_late_jobs<'a>(
+        &mut self,
+        id: LogId,
+        records: impl Iterator<Item = (&'a PendingMessage, bool)>,
+        now: Now,
+    ) {
+        let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) else {
+            return;
+        };
+        for (record, is_deferred) in records {
+            for (name, channel) in &mut self.channels {
+                if let Some(attempt) = chapter.take_job(name, record.position.seq) {
+                    sometimes!("job_attached_late");
+                    channel.attach_job(record, is_deferred, attempt, now);
+                    self.next_due = self.next_due.min(channel.next_due());
+                }
+            }
+        }
     }
 }
 

@@ -45,7 +45,7 @@ impl<D: Disk> Topic<D> {
             return None;
         }
         known.channels.extend(log.chapter.as_ref()?.replays.all_finished());
-        if log.is_compacted_chapter() {
+        if id.is_compacted() {
             known.channels.insert(Reader::Compacted, Ranges::all());
         }
         Some(known)

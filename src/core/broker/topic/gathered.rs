@@ -38,8 +38,9 @@ fn is_gathered<D: Disk>(log: &TopicLog<D>) -> bool {
 
 /// What a batch adds to the size of a channel, where deferred messages do not wait.
 pub(super) fn size_in_channel(batch: Option<&Batch>) -> Waiting {
-    let size = |batch: &Batch| Waiting::of(batch.len() - batch.deferred().count(), batch.bytes());
-    batch.map(size).unwrap_or_default()
+    let messages = batch.into_iter().flat_map(Batch::messages);
+    let waiting = messages.filter(|message| message.deliver_at == 0);
+    waiting.map(|message| Waiting::of(1, message.bytes)).fold(Waiting::default(), Waiting::and)
 }
 
 impl<D: Disk> Topic<D> {

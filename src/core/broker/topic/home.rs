@@ -59,9 +59,9 @@ impl<D: Disk> Topic<D> {
 
     /// Takes all messages of durable channels away from their consumers, as a timeout would. That
     /// costs them no attempt.
-    pub fn recall_in_flight(&mut self, wakes: &mut Wakes) {
+    pub fn recall_in_flight(&mut self, now: crate::Now, wakes: &mut Wakes) {
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
-            channel.recall_in_flight(wakes);
+            channel.recall_in_flight(now, wakes);
         }
     }
 

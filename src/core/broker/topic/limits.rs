@@ -14,6 +14,7 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, Disk, LogId, Record};
 
 use super::gathered::{has_gathered, size_in_channel};
+use crate::id_index::IdIndex;
 use crate::limits::{Cut, Dropped, Head, Waiting};
 use crate::policy::Policies;
 use crate::{KeyExtractor, Now, PublishError, Topic};
@@ -69,6 +70,12 @@ impl<D: Disk> Topic<D> {
             // mistaken for a repeat of event 7.
             self.forget_ids();
         }
+        if change.has_new_id || self.limits.rules().once.is_some() && !self.has_once() {
+            // Older records have no ids, but their bodies may.
+            for (_, log) in self.logs.iter_mut() {
+                log.index = IdIndex::default();
+            }
+        }
         self.set_once(self.limits.rules().once);
     }
 
@@ -96,6 +103,11 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn check_limits(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
         mutant!(AcceptsWhenFull, return Ok(()));
         let size = Waiting::of(batch.len(), batch.bytes());
+        // If a log cannot be read, all its bytes count. The next pull reports the error.
+        let mut bytes_left = DROPPED_BYTES_MAX;
+        for channel in self.channels.values_mut() {
+            drop(channel.measure_if_over(size, &mut self.logs, &mut bytes_left));
+        }
         let full = self.full_with(size).filter(|_| !batch.is_exempt());
         self.limits.set_refused(full.is_some().then_some(size));
         let Some(full) = full else { return Ok(()) };
@@ -154,6 +166,10 @@ impl<D: Disk> Topic<D> {
         for channel in self.channels.values_mut().filter(|channel| channel.rules().has_limits()) {
             mutant!(DeliversExpired, break);
             let mut rules = *channel.rules();
+            if !channel.measure_if_over(Waiting::default(), &mut self.logs, &mut bytes_left)? {
+                // Until the rest is read, the channel may only seem to have too many bytes.
+                rules.max_bytes = None;
+            }
             if self.limits.spares_gathered() && has_gathered(channel, &self.logs, &self.chapters) {
                 let raised = channel.limited().raise_limits(size_in_channel(released), &rules);
                 channel.drop_merged(raised, &mut self.logs, now, steps, &mut bytes_left)?;
@@ -182,11 +198,8 @@ impl<D: Disk> Topic<D> {
             let raised = self.backlog().raise_limits(new.unwrap_or_default(), &rules);
             while self.backlog().overflows(&raised)
                 && let Some((id, until_id)) = self.oldest_backlog()
-                && let Some(log) = self.logs.get(id)
             {
-                let others = self.backlog().without(log.waiting());
-                let end = log.records.end();
-                let cut = Cut::new(raised, log.waiting(), others, end, now, &settings.clock_steps);
+                let cut = Cut::new(raised, self.backlog(), now, &settings.clock_steps);
                 if !self.drop_unreleased_from(id, cut.until(until_id), bytes_left)? {
                     break;
                 }
@@ -196,9 +209,8 @@ impl<D: Disk> Topic<D> {
         let mut newer = self.backlog();
         for id in self.logs.with_backlog() {
             let Some(log) = self.logs.get(id) else { continue };
+            let cut = Cut::new(rules, newer, now, &settings.clock_steps);
             newer = newer.without(log.waiting());
-            let end = log.records.end();
-            let cut = Cut::new(rules, log.waiting(), newer, end, now, &settings.clock_steps);
             self.drop_unreleased_from(id, cut, bytes_left)?;
         }
         Ok(())
@@ -213,12 +225,12 @@ impl<D: Disk> Topic<D> {
     ) -> io::Result<bool> {
         let Some(log) = self.logs.get_mut(id) else { return Ok(false) };
         let from = log.high_watermark;
-        if !cut.is_too_long(from) && !cut.may_expire(from, log.oldest) {
+        if !cut.is_too_long() && !cut.may_expire(from, log.oldest) {
             return Ok(false);
         }
         let mut to = from;
         log.records.read_gapless(from, log.records.end().seq, &mut |record: Record<'_>| {
-            cut.pass_lost(to, record.position);
+            cut.subtract(to, record.position);
             if *bytes_left == 0 || !cut.takes(&record) {
                 log.oldest = Some(Head::new(to.seq, &record));
                 return ControlFlow::Break(());

@@ -41,8 +41,8 @@ pub struct OrderLimits {
     pub behind: Arc<AtomicU64>,
     /// The number of dedup ids in one topic beyond which the oldest are forgotten.
     pub ids_max: usize,
-    /// The most pending messages of a channel that a move handles at once, unless their order or
-    /// their attempts need more.
+    /// The most pending messages of a channel that an export copies at once, unless their order
+    /// needs more.
     pub moved_max: usize,
 }
 

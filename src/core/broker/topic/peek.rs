@@ -1,5 +1,6 @@
 //! Peeking at the messages of a topic or a channel without consuming them.
 
+mod by_id;
 mod job_change;
 mod job_filter;
 mod matches;
@@ -236,7 +237,7 @@ fn pending_in(
     in_state.map(move |(slot, pending)| {
         let (due, consumer) = due_and_consumer(all, slot, now);
         let seen = Seen::of(pending.id, pending.timestamp);
-        (pending, Seen { attempts: pending.attempts, due, consumer, ..seen })
+        (pending, Seen { attempts: pending.attempts(), due, consumer, ..seen })
     })
 }
 

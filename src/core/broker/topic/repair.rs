@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 
 use grapevine_storage::{ChapterName, Disk, Finished, Log, LogId, Reader, Span};
 
+use crate::id_index::IdIndex;
 use crate::in_flight::PendingMessage;
 use crate::topic_log::DeferredPublish;
 use crate::{Now, Topic, Wakes};
@@ -41,6 +42,7 @@ impl<D: Disk> Topic<D> {
         let id = self.logs.id_of(name).ok_or(io::ErrorKind::NotFound)?;
         let log = self.logs.get_mut(id).ok_or(io::ErrorKind::NotFound)?;
         let repaired = log.records.repair(span, bytes)?;
+        log.index = IdIndex::default(); // it has left the damaged records out
         // Decode `bytes` instead of reading the disk, because a read error at this point would
         // leave skipped messages undelivered.
         let mut messages = Vec::new();
@@ -69,6 +71,8 @@ impl<D: Disk> Topic<D> {
                 self.next_due = self.next_due.min(channel.next_due());
             }
         }
+        let records = messages.iter().map(|(it, is_deferred)| (&it.pending, *is_deferred));
+        self.attach_late_jobs(id, records, now);
         self.end_wait_for_repair(id, wakes);
         Ok(repaired)
     }

@@ -24,6 +24,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
@@ -142,9 +143,6 @@ impl<D: Disk> Topic<D> {
         let id = self.next_log_id(purpose);
         let mut chapter = ChapterInfo::begun(name, new.listed, began_as_backlog);
         self.replays.mark_new(&mut chapter);
-        if is_compacted {
-            chapter.mark_compacted();
-        }
         self.logs.insert(id, TopicLog::new(log, Position::default(), Some(chapter)));
         self.chapters.open(purpose, id);
         Ok(id)
@@ -269,7 +267,17 @@ impl<D: Disk> Topic<D> {
         if let Some(dedup) = &mut self.dedup {
             dedup.recall_appended(name, &mut log.records, first, now)?;
         }
-        Ok((end, self.give_to_listed(id, now, wakes)))
+
+        let mut records = Vec::new();
+        if log.chapter.as_ref().is_some_and(ChapterInfo::awaits_records) {
+            log.records.read(first, end.seq, &mut |record| {
+                records.push((PendingMessage::new(id, &record), record.deliver_at != 0));
+                ControlFlow::Continue(())
+            })?;
+        }
+        let created = self.give_to_listed(id, now, wakes);
+        self.attach_late_jobs(id, records.iter().map(|(it, is_deferred)| (it, *is_deferred)), now);
+        Ok((end, created))
     }
 
     /// Applies what other nodes have reported: channels that are new to a chapter, and finished
@@ -344,12 +352,10 @@ impl<D: Disk> Topic<D> {
             let channel = self.channels.get_mut(&name).filter(|it| it.cursors().get(id).is_none());
             let Some(channel) = channel else { continue };
             // A search for deferred publishes would read the whole chapter under the lock.
-            let known = chapter.take_known(&name);
             let mut cursor = ChannelCursor::new(age, start);
             cursor.end = high_watermark;
             cursor.deferred_from = high_watermark;
-            cursor.prior_attempts = known.prior_attempts;
-            cursor.finish_elsewhere(&known.finished);
+            cursor.finish_elsewhere(&chapter.take_finished(&name));
             cursor.is_handed_over = chapter.is_suspended;
             channel.add_released(id, cursor, wakes);
         }
@@ -378,6 +384,7 @@ impl<D: Disk> Topic<D> {
     /// [`updates`](Self::updates) first.
     pub fn demote_chapter(&mut self, name: ChapterName) {
         let Some((id, Role::Primary)) = self.chapter(name) else { return };
+        topic_decision!(self.name, "gives up chapter {name}, because it has another primary");
         self.set_role(id, Role::Demoted);
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
             channel.demote(id);
@@ -505,7 +512,7 @@ impl Updates {
             self.attempts.push((
                 pending.log_id,
                 pending.position.seq,
-                Attempt { attempts: pending.attempts, due },
+                Attempt { attempts: pending.attempts(), due },
             ));
         }
     }

@@ -7,7 +7,7 @@
 
 mod compacted;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
 
@@ -17,10 +17,10 @@ use grapevine_storage::{ChapterName, Disk, Jump, LogId, Position, Ranges, Record
 use crate::Channel;
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Now, Stamp};
-use crate::cursor::ChannelCursor;
+use crate::cursor::{ChannelCursor, CountedRanges};
 use crate::in_flight::PendingMessage;
 use crate::topic::{Topic, Wakes};
-use crate::topic_log::TopicLog;
+use crate::topic_log::{Location, TopicLog};
 
 /// Where a seek moves a channel to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -72,8 +72,9 @@ pub struct Seek {
     mark: Option<ReplayMark>,
     coverage: Coverage,
     searches: BTreeMap<LogId, Search>,
-    /// The records to drop in each compacted chapter of another node.
-    older: BTreeMap<LogId, Ranges>,
+    /// The compacted logs, and the returned letters, that the request was not about.
+    spared_logs: BTreeSet<LogId>,
+    spared_letters: BTreeSet<Location>,
 }
 
 /// The search in one log.
@@ -81,8 +82,6 @@ pub struct Seek {
 struct Search {
     /// All messages before this position come before the target.
     from: Position,
-    /// How far a compacted chapter has been read.
-    read_until: Position,
     /// No file that begins at this seq or later begins before the target.
     until: u64,
     is_over: bool,
@@ -92,7 +91,7 @@ struct Search {
 
 impl Search {
     const fn new(from: Position) -> Self {
-        Self { from, read_until: from, until: u64::MAX, is_over: false, found: None }
+        Self { from, until: u64::MAX, is_over: false, found: None }
     }
 }
 
@@ -120,7 +119,8 @@ impl Seek {
             mark: None,
             coverage: Coverage::AllLogs,
             searches: BTreeMap::new(),
-            older: BTreeMap::new(),
+            spared_logs: BTreeSet::new(),
+            spared_letters: BTreeSet::new(),
         }
     }
 
@@ -187,10 +187,6 @@ impl<D: Disk> Topic<D> {
         let Some((id, log)) = self.logs.iter_mut().find(|(id, log)| is_searched(*id, log)) else {
             return Ok(true);
         };
-        if log.is_compacted_chapter() {
-            seek.search_compacted(id, log, &self.settings.clock_steps, now)?;
-            return Ok(false);
-        }
         // The files may have more than the replicas retain. The next primary would skip that part.
         let chapter = log.chapter.as_ref().filter(|_| retains_in_chapters);
         let first_retained = chapter.and_then(ChapterInfo::replicas_retain_from).unwrap_or(0);
@@ -250,21 +246,17 @@ impl<D: Disk> Topic<D> {
                 let finished = cursor.elsewhere.count(step.next.seq, step.to.seq);
                 passed = passed.saturating_sub(skipped + finished);
                 waiting -= cursor.depth();
-                let unfinished = seek.older_in(id).without(&cursor.elsewhere);
-                passed += unfinished.count(step.to.max(step.next).seq, step.end.seq);
             }
             waiting += step.end.seq - step.to.seq - step.repeats.count(step.to.seq, step.end.seq);
             dropped += passed;
         }
         for (_, pending) in channel.pending().iter() {
             let step = steps.get(&pending.log_id);
-            if steps.is_empty() || seek.keeps(pending, step) {
+            if steps.is_empty() && !pending.log_id.is_compacted() || seek.keeps(pending, step) {
                 // One that lies ahead of the cursor was counted with the unread ones.
                 waiting += u64::from(step.is_none_or(|it| pending.position < it.to));
             } else {
-                let is_dropped = |it: &Step| pending.position < it.to || seek.is_older(pending);
-                dropped +=
-                    u64::from(step.is_none_or(|it| pending.position < it.next && is_dropped(it)));
+                dropped += u64::from(step.is_none_or(|it| pending.position < it.next.min(it.to)));
             }
         }
         let dropped = dropped.min(before);
@@ -281,14 +273,14 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> Option<Moved> {
+        let name = self.channels.get_key_value(channel)?.0.clone();
+        let seek = &self.spare_compacted(&name, seek);
         let moved = self.preview(channel, seek)?;
-        let (name, found) = self.channels.get_key_value(channel)?;
-        let name = name.clone();
-        let steps = self.steps(found, seek);
+        let steps = self.steps(self.channels.get(channel)?, seek);
         if !name.is_ephemeral() {
             self.begin_replay(&name, seek, now);
         }
-        if steps.is_empty() {
+        if steps.is_empty() && !self.drops_in_compacted(seek) {
             return Some(moved);
         }
 
@@ -299,9 +291,6 @@ impl<D: Disk> Topic<D> {
             fresh.is_handed_over = log.chapter.as_ref().is_some_and(|it| it.is_suspended);
             channel.go_to(id, fresh, step);
             channel.report_finished(id, 0, if seek.drops { step.to.seq } else { 0 });
-            for (from, until) in seek.older_in(id).iter() {
-                channel.report_finished(id, from, until);
-            }
         }
 
         let keeps = |pending: &PendingMessage| seek.keeps(pending, steps.get(&pending.log_id));
@@ -309,6 +298,7 @@ impl<D: Disk> Topic<D> {
         match seek.coverage {
             Coverage::AllLogs => channel.keep_pending(keeps, wakes),
             Coverage::Chapter(_) => {
+                channel.report_compacted(|pending| !keeps(pending));
                 // Consumers are at work on the rest of the replay, and must not get that twice.
                 channel.withdraw(|pending| !keeps(pending), wakes);
                 channel.note_compacted_ids();
@@ -349,13 +339,9 @@ impl<D: Disk> Topic<D> {
                 // The retention may be newer than the chapter's last updates.
                 chapter.retain_from(log.records.start().seq, end);
             }
-            let mut left_out = seek.older_in(id);
-            left_out.insert(0, target.seq);
-            chapter.begin_replay(name, left_out, end, mark);
+            chapter.begin_replay(name, Ranges::below(target.seq), end, mark);
         }
-        if seek.coverage == Coverage::AllLogs {
-            self.mark_own_compacted(mark);
-        }
+        self.mark_compacted(seek, mark);
     }
 
     /// The position of the target in each log that a seek covers.
@@ -381,9 +367,7 @@ impl<D: Disk> Topic<D> {
             let end = log.high_watermark;
             let cursor = channel.cursors().get(id);
             let next = cursor.map_or(end, |cursor| cursor.next);
-            let mut repeats =
-                log.chapter.as_ref().map(|it| it.repeats().clone()).unwrap_or_default();
-            repeats.union(&seek.older_in(id));
+            let repeats = log.chapter.as_ref().map(|it| it.repeats().clone()).unwrap_or_default();
 
             // Another node may have finished records that this channel has not reached.
             let elsewhere = cursor.map(|it| it.elsewhere.without(&repeats)).unwrap_or_default();
@@ -414,8 +398,8 @@ impl Seek {
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match (step, self.coverage) {
             (Some(step), _) if self.drops && pending.position < step.target => false,
-            (Some(_), _) if self.is_older(pending) => false,
             (Some(step), _) => pending.position < step.kept_until || pending.has_run(),
+            (None, _) if pending.log_id.is_compacted() => !self.drops_compacted(pending),
             (None, Coverage::AllLogs) => !(self.drops && self.target.is_after(pending.stamp())),
             (None, Coverage::Chapter(_)) => true,
         }
@@ -433,15 +417,16 @@ impl ChannelCursor {
         self.skip_all();
         self.next = step.to;
         self.jumps = earlier;
-        self.take_jumps();
         self.deferred_from = step.end;
         self.deferred_until = step.kept_until;
         self.reported_until = self.reported_until.min(step.to.seq);
 
         // The other nodes still have these records as finished. They learn of a replay by its mark.
         let replayed = Ranges::from_iter([(step.target.seq, u64::MAX)]);
-        self.elsewhere = self.elsewhere.without(&replayed);
+        self.elsewhere = CountedRanges::new(self.elsewhere.without(&replayed));
         self.kept = self.kept.without(&replayed);
+        self.take_jumps();
+        self.measure_anew();
         if !step.repeats.is_empty() {
             self.finish_elsewhere(&step.repeats);
         }

@@ -199,7 +199,17 @@ impl<D: Disk> Topic<D> {
     pub fn attempts(&self, channel: &str, id: u64) -> Option<u16> {
         let pending = self.channels.get(channel)?.pending();
         let in_flight = pending.in_flight().get(id).map(|entry| &entry.pending);
-        Some(in_flight.or_else(|| pending.held(id))?.attempts)
+        Some(in_flight.or_else(|| pending.held(id))?.attempts())
+    }
+
+    /// When the messages with this id were published that are in flight or held, in that order. Two
+    /// nodes may have given out the same id.
+    pub fn running_timestamps(&self, channel: &str, id: u64) -> Vec<i64> {
+        let Some(pending) = self.channels.get(channel).map(Channel::pending) else {
+            return Vec::new();
+        };
+        let in_flight = pending.in_flight().get(id).map(|entry| &entry.pending);
+        in_flight.into_iter().chain(pending.held(id)).map(|it| it.timestamp).collect()
     }
 
     fn channel(&mut self, channel: &str) -> Result<&mut Channel, Unanswered> {

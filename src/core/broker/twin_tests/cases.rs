@@ -204,6 +204,22 @@ pub(super) fn two_messages_with_one_id_come_one_after_the_other() {
 }
 
 #[test]
+fn a_failover_during_a_compaction_brings_no_finished_message_back() {
+    let delayed = Step::Publish { count: 1, delay_ms: 500_000 };
+    let mut twin = after(&[Step::Create("c"), Step::Create("d"), delayed]);
+    for _ in 0..40 {
+        twin.publish(1, 0);
+    }
+    twin.pull("c", 100);
+    twin.take(Step::Finish { channel: "c", pick: 0, count: 100 });
+    twin.take(Step::Empty("d"));
+    twin.take(Step::EndChapters);
+    twin.take(Step::Round { is_thorough: true });
+    assert!(twin.node.lock().is_compacting());
+    assert_eq!(successor_of(&mut twin).drain(&["c", "d"]), [[0].into(), [].into()]);
+}
+
+#[test]
 pub(super) fn a_compacted_message_is_finished_only_when_it_has_its_replicas() {
     let mut twin = after(&[Step::Create("c"), Step::Publish { count: 1, delay_ms: 500_000 }]);
     for _ in 0..40 {

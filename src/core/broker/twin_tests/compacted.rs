@@ -19,6 +19,10 @@ fn writer() -> Node {
 fn return_letter(node: &mut Node, id: u64, timestamp: i64) {
     let body = id.to_string().into_bytes().into();
     let letter = StoredMessage { id, timestamp, deliver_at: timestamp, body, ..Default::default() };
+    store_letter(node, letter);
+}
+
+fn store_letter(node: &mut Node, letter: StoredMessage<'_>) {
     let replication =
         node.replication.as_mut().map(|it| it as &mut dyn ReplicationHandle<MemoryDisk>);
     let wakes = &mut Wakes::default();
@@ -88,8 +92,41 @@ fn a_letter_that_was_returned_after_a_seek_is_not_dropped_by_the_next_primary() 
 }
 
 #[test]
-fn the_export_of_a_drain_is_marked_if_its_messages_are_not_sorted() {
-    for (timestamps, is_marked) in [([OLD, NEW], false), ([NEW, OLD], true)] {
+fn a_drop_that_arrives_late_spares_the_letters_that_were_returned_since_its_request() {
+    let requested_at = NOW.wall - 500;
+    let drops: [fn(&Node, i64); 2] = [
+        |node, at| {
+            let mark = ReplayMark::new("c", at);
+            seek(
+                &mut node.lock(),
+                Seek::recorded(Target::Time(TARGET), true, mark, Coverage::AllLogs),
+                NOW,
+            );
+        },
+        |node, at| node.lock().drop_older_in_channel("c", at, NOW, &mut Wakes::default()).unwrap(),
+    ];
+    for drop_older in drops {
+        let mut node = writer();
+        for (body, returned_at) in [("before", requested_at - 1), ("after", requested_at + 1)] {
+            let id = node.ids.reserve(1, NOW.wall);
+            let origin = crate::origin_of_return(returned_at).into();
+            let body = body.as_bytes().into();
+            store_letter(
+                &mut node,
+                StoredMessage { id, timestamp: OLD, body, origin, ..Default::default() },
+            );
+        }
+        for node in [node.successor(NOW), node] {
+            drop_older(&node, requested_at);
+            consumer(&mut node.lock(), "c", BY, 10);
+            assert_eq!(finish_all(&node), ["after"]);
+        }
+    }
+}
+
+#[test]
+fn the_export_of_a_drain_is_marked_if_it_has_returned_letters() {
+    for timestamps in [[OLD, NEW], [NEW, OLD]] {
         let mut node = Node::new(false, &Arc::default());
         channel(&mut node.lock(), "c");
         for (id, timestamp) in (1..).zip(timestamps) {
@@ -102,6 +139,6 @@ fn the_export_of_a_drain_is_marked_if_its_messages_are_not_sorted() {
         let mut export = topic.plan_export(size, NOW).unwrap();
         assert!(!topic.read_export(&mut export, &mut Batch::new()).unwrap());
         let known = topic.exported_chapter(&export).unwrap();
-        assert_eq!(known.channels.contains_key(&Reader::Compacted), is_marked);
+        assert!(known.channels.contains_key(&Reader::Compacted));
     }
 }

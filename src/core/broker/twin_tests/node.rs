@@ -84,7 +84,7 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
 pub(super) struct Node {
     files: TopicFiles<MemoryDisk>,
     pub(super) topic: StoredTopic<MemoryDisk>,
-    ids: IdSource,
+    pub(super) ids: IdSource,
     policies: Arc<Policies>,
     /// `None`: messages are not replicated.
     pub(super) replication: Option<FakeReplication>,
@@ -211,6 +211,25 @@ impl Node {
             self.lock().drop_inactive(name);
         }
         self.replication = Some(replication);
+    }
+
+    /// Returns the next process of a node without replicas, if this one were killed now.
+    pub(super) fn after_crash(&self, now: Now) -> Self {
+        let TopicFiles { log, compacted, journal } = &self.files;
+        let files = TopicFiles {
+            log: log.snapshot(),
+            compacted: compacted.snapshot(),
+            journal: journal.snapshot(),
+        };
+        let loaded = StoredTopic::load(
+            name(),
+            files.clone(),
+            options(),
+            settings(MEM_QUEUE_SIZE),
+            now,
+            &Owner,
+        );
+        Self { topic: loaded.expect("loads").0, files, ..Self::new(false, &self.policies) }
     }
 
     pub(super) fn add(&self, name: ChapterName, disk: &MemoryDisk, known: KnownChapter, now: Now) {

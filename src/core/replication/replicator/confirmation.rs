@@ -1,119 +1,270 @@
-//! Lets a request find out that it has reached all messages of a topic, and that the replicas know
-//! what it has done to them.
+//! Confirms that the replicas have stored what a request has done to the jobs of a topic.
+//!
+//! The primary sends its state and a `SaveRequest` to each replica in reach, and saves the state
+//! itself. A replica answers once its file has that state. A cancellation needs two things more:
+//!
+//! - If a replica is out of reach, the others must make up the replication factor. It could
+//!   otherwise take the chapter over, and would not know of the cancellation.
+//! - No other node may have taken a chapter over in which jobs were cancelled, unless this one has
+//!   handed it over. That node may have run them while this one stood still.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_gossip::NodeId;
+use grapevine_hooks::{decision, mutant, sometimes};
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::ChapterName;
 
 use super::Replicator;
-use super::replica::{Replica, Role};
-use crate::chapter::{Chapter, Term};
-use crate::frame::StatusKind;
+use super::primaries::has_jobs;
+use super::replica::SavePurpose;
+use crate::chapter::Chapter;
+use crate::frame::{JOBS_REVISION, Payload, SaveAnswer, StatusKind};
 
-/// Which nodes delivered the chapters of a topic when a request began.
-#[derive(Debug, Default)]
-pub struct Primaries {
-    terms: BTreeMap<Chapter, Term>,
-    /// The chapters of which this node was the primary.
-    own: BTreeSet<ChapterName>,
-    unfinished: BTreeSet<ChapterName>,
-}
-
-impl Primaries {
-    /// The chapters in which this node finds all jobs. A primary may still be adding its chapter to
-    /// the topic, so `is_added` must say whether that is done.
-    pub fn searchable(&self, is_added: impl Fn(ChapterName) -> bool) -> Vec<ChapterName> {
-        let own = self.own.iter().copied();
-        own.filter(|name| is_added(*name) || !self.unfinished.contains(name)).collect()
-    }
-
-    /// The chapters that some node must search.
-    pub const fn unfinished(&self) -> &BTreeSet<ChapterName> {
-        &self.unfinished
-    }
-}
-
-/// The number of the frame that each node must have processed.
+/// What a request waits for.
 #[derive(Debug)]
-pub struct Confirmation(BTreeMap<NodeId, u64>);
-
-fn has_jobs(replica: &Replica) -> bool {
-    replica.is_needed() && !replica.is_only_retained()
+pub struct Confirmation {
+    topic: TopicName,
+    is_cancellation: bool,
+    /// How often this node had been deposed when the request began.
+    depositions: u64,
+    was_home: bool,
+    /// The chapters in which the request has changed jobs.
+    changed: BTreeSet<Chapter>,
+    /// Requests with this number or a later one count. `None`: none was sent yet.
+    first_request: Option<u64>,
 }
 
+impl Confirmation {
+    /// Notes that the request has changed jobs in a chapter.
+    pub fn note_change(&mut self, name: ChapterName) {
+        self.changed.insert(Chapter::of(&self.topic, name));
+    }
+}
+
+/// How far a [`Confirmation`] has got.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Confirmed {
+    /// All replicas that count have stored the changes.
+    Stored,
+    /// Some have not, or are out of reach.
+    NotYet,
+    /// Another node has taken jobs over, and may have run them.
+    Replaced,
+}
+
+/// The last request to one node about one chapter, and its last answer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SaveExchange {
+    request: u64,
+    /// The frame that release 0.5.0 must have processed, because it does not answer.
+    frame: u64,
+    answer: Option<SaveAnswer>,
+}
+
+/// The exchanges on one stream.
+pub(super) type SaveExchanges = BTreeMap<Chapter, SaveExchange>;
+
+/// The side of the request.
 impl Replicator {
-    /// Whether this node or one in its reach delivers the unfinished messages of a replica.
-    pub(super) fn is_served(&self, replica: &Replica) -> bool {
-        let Term { primary, epoch, .. } = replica.term();
-        match replica.role() {
-            _ if !has_jobs(replica) => true,
-            Role::Primary => replica.is_delivering() && !replica.handover().is_suspended(),
-            Role::Secondary => self.streams.get(&primary).is_some_and(|it| it.epoch == epoch),
-            Role::Candidate => false,
+    /// Begins the confirmation of a request. Call this before the request changes anything.
+    pub fn begin_confirmation(&self, topic: &TopicName, is_cancellation: bool) -> Confirmation {
+        Confirmation {
+            topic: topic.clone(),
+            is_cancellation,
+            depositions: self.depositions,
+            was_home: self.homes.is_home(topic),
+            changed: BTreeSet::new(),
+            first_request: None,
         }
     }
 
-    /// Whether no replica at this node waits for a failover or a handover.
-    pub fn are_all_served(&self) -> bool {
-        self.replicas.iter().all(|(_, replica)| self.is_served(replica))
-    }
+    /// Asks the replicas that have not been asked yet, and looks at their answers. Call this again
+    /// and again, once all changes of the request have reached the replicator.
+    pub fn confirm(&mut self, now: Moment, confirmation: &mut Confirmation) -> Confirmed {
+        let first_request = *confirmation.first_request.get_or_insert_with(|| {
+            self.last_save_request += 1;
+            self.last_save_request
+        });
+        let is_deposed = self.depositions != confirmation.depositions;
+        if is_deposed && confirmation.is_cancellation && !confirmation.changed.is_empty() {
+            sometimes!("cancellation_overtaken");
+            mutant!(ReplacedHomeConfirms, return Confirmed::Stored);
+            return Confirmed::Replaced;
+        }
 
-    /// Returns `None` while messages of the topic are between two primaries.
-    pub fn primaries_of(&self, topic: &TopicName) -> Option<Primaries> {
-        let mut primaries = Primaries::default();
-        for (chapter, replica) in self.chapters_of(topic) {
-            if !self.is_served(replica) {
-                return None;
-            }
-            primaries.terms.insert(chapter.clone(), replica.term());
-            if replica.is_primary() {
-                primaries.own.insert(chapter.name());
-            }
-            if has_jobs(replica) {
-                primaries.unfinished.insert(chapter.name());
+        let mut confirmed = Confirmed::Stored;
+        for chapter in self.chapter_names(&confirmation.topic) {
+            // A repeated request finds nothing, but must still confirm what the first one did.
+            if self.replicas[&chapter].is_primary() || confirmation.changed.contains(&chapter) {
+                self.request_saves(now, &chapter, first_request);
+                confirmed = confirmed.max(self.review_saves(&chapter, confirmation, first_request));
             }
         }
-        Some(primaries)
+        confirmed
     }
 
-    /// Whether no message of the topic has moved to another primary since `before`.
-    pub fn has_same_primaries(&self, topic: &TopicName, before: &Primaries) -> bool {
-        self.chapters_of(topic).all(|(chapter, replica)| {
-            let term = replica.term();
-            let is_same = before.terms.get(chapter).map_or(term.number == 0, |old| *old == term);
-            is_same && self.is_served(replica)
-        })
-    }
+    /// Asks all nodes with a replica that are in reach. A new stream or replica is asked too.
+    fn request_saves(&mut self, now: Moment, chapter: &Chapter, first_request: u64) {
+        let request = self.last_save_request;
+        if self.replicas[chapter].requested_saves().last_own_request() < first_request {
+            self.active.insert(chapter);
+            if self.replicas[chapter].is_primary() {
+                self.send_all_attempts(chapter);
+            }
+            self.replicas[chapter].requested_saves_mut().note_own_request(request);
+            self.receive_save_request(self.me, chapter, request);
+        }
 
-    /// Saves the progress of a topic, and sends it to the replicas that are in reach.
-    pub fn confirm_progress(&mut self, now: Moment, topic: &TopicName) -> Confirmation {
-        let mut frames = BTreeMap::new();
-        for chapter in self.chapter_names(topic) {
-            let replica = &self.replicas[&chapter];
-            if !replica.is_primary() {
+        for node in self.replicas[chapter].state().replica_nodes.clone() {
+            let Some(stream) = self.streams.get(&node).filter(|it| it.revision > 0) else {
+                continue;
+            };
+            if stream.saves.get(chapter).is_some_and(|it| it.request >= first_request) {
                 continue;
             }
-            let nodes = replica.state().replica_nodes.iter().copied();
-            let nodes = Vec::from_iter(nodes.filter(|node| self.streams.contains_key(node)));
-            self.active.insert(&chapter);
-            if replica.unsaved_since().is_some() {
-                self.save(&chapter, self.config.is_fsync);
+            let takes_requests = stream.revision >= JOBS_REVISION;
+            // The answer to this tells of a later term, before the answer to the request arrives.
+            self.send_status(now, node, chapter, StatusKind::Ask);
+            if takes_requests {
+                self.send(node, chapter, Payload::SaveRequest(request));
             }
-            self.send_all_attempts(&chapter);
-            for node in nodes {
-                self.send_status(now, node, &chapter, StatusKind::Ask);
-                frames.insert(node, self.last_frame(node, topic));
+
+            let frame = self.last_frame(node, &chapter.topic);
+            let Some(stream) = self.streams.get_mut(&node) else { continue };
+            if !stream.saves.contains_key(chapter) {
+                stream.saves.retain(|known, _| self.replicas.contains_key(known));
             }
+            let exchange = stream.saves.entry(chapter.clone()).or_default();
+            *exchange = SaveExchange { request, frame, ..*exchange };
         }
-        Confirmation(frames)
     }
 
-    /// Whether all those replicas have answered.
-    pub fn is_confirmed(&self, confirmation: &Confirmation) -> bool {
-        confirmation.0.iter().all(|(node, frame)| {
-            self.streams.get(node).is_some_and(|stream| stream.peer_processed >= *frame)
-        })
+    fn review_saves(&self, chapter: &Chapter, of: &Confirmation, first_request: u64) -> Confirmed {
+        let replica = &self.replicas[chapter];
+        if replica.requested_saves().last_own_answer() < first_request {
+            return Confirmed::NotYet;
+        }
+
+        let mut answers = BTreeMap::new();
+        let mut lacks_a_replica = false;
+        for &node in replica.state().replica_nodes.iter().filter(|node| **node != self.me) {
+            if !self.streams.contains_key(&node) {
+                lacks_a_replica |= self.expects(node) && !self.is_rebuilt(node);
+            } else if let Some(answer) = self.answer_of(node, chapter, first_request) {
+                answers.insert(node, answer);
+            } else {
+                return Confirmed::NotYet;
+            }
+        }
+
+        // A finished chapter gets no new replicas, so an absent one would hold up every request.
+        let is_changed = of.changed.contains(chapter);
+        if !of.is_cancellation || !is_changed && !has_jobs(replica) {
+            return Confirmed::Stored;
+        }
+        let stored = 1 + answers.values().filter(|answer| answer.has_replica).count();
+        let factor = self.factor_of(chapter, replica).max(2);
+        if lacks_a_replica && stored < factor && !mutant!(ReplacedHomeConfirms) {
+            return Confirmed::NotYet;
+        }
+        if !is_changed {
+            return Confirmed::Stored;
+        }
+
+        let primary = replica.term().primary;
+        match answers.get(&primary) {
+            // The new home may have a later term. Only the handover to it will show that.
+            _ if primary == self.me && of.was_home && !self.homes.is_home(&of.topic) => {
+                Confirmed::NotYet
+            }
+            _ if primary == self.me => Confirmed::Stored,
+            Some(answer) if answer.has_taken_over => Confirmed::Replaced,
+            Some(_) => Confirmed::Stored,
+            None => Confirmed::NotYet,
+        }
+    }
+
+    fn answer_of(&self, node: NodeId, chapter: &Chapter, first_request: u64) -> Option<SaveAnswer> {
+        let stream = self.streams.get(&node)?;
+        let exchange = stream.saves.get(chapter).filter(|it| it.request >= first_request)?;
+        if stream.revision >= JOBS_REVISION {
+            return exchange.answer.filter(|answer| answer.request >= first_request);
+        }
+        let assumed =
+            SaveAnswer { request: exchange.request, has_replica: true, has_taken_over: false };
+        (stream.peer_processed >= exchange.frame).then_some(assumed)
+    }
+
+    pub(super) fn receive_save_answer(
+        &mut self,
+        from: NodeId,
+        chapter: &Chapter,
+        answer: SaveAnswer,
+    ) {
+        if let Some(exchange) = self.stream_of_frame(from).saves.get_mut(chapter) {
+            exchange.answer = Some(answer);
+        }
+    }
+}
+
+/// The side of a replica.
+impl Replicator {
+    pub(super) fn receive_save_request(&mut self, from: NodeId, chapter: &Chapter, request: u64) {
+        match self.replicas.get_mut(chapter) {
+            Some(replica) => {
+                replica.requested_saves_mut().add(from, request);
+                self.serve_save_requests(chapter);
+            }
+            None => self.answer_save_requests(chapter, BTreeMap::from([(from, request)])),
+        }
+    }
+
+    /// Answers the requests that the file satisfies, or begins a save for them.
+    fn serve_save_requests(&mut self, chapter: &Chapter) {
+        let replica = &mut self.replicas[chapter];
+        let version = replica.version();
+        let satisfied = replica.requested_saves_mut().take_satisfied(version);
+        if replica.requested_saves().needs_save() {
+            // In the background, so that no publish waits for it.
+            self.save_in_background(chapter, SavePurpose::Change, self.config.is_fsync);
+            self.replicas[chapter].requested_saves_mut().begin(self.last_save, version);
+        }
+        self.answer_save_requests(chapter, satisfied);
+    }
+
+    /// Handles the end of a save, which requests may have waited for.
+    pub(super) fn end_requested_save(&mut self, chapter: &Chapter, save: u64, is_saved: bool) {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let answered = replica.requested_saves_mut().end(save, is_saved);
+        self.answer_save_requests(chapter, answered);
+        // After a refusal, the next save that the disk takes leads to another try.
+        if is_saved {
+            self.serve_save_requests(chapter);
+        }
+    }
+
+    pub(super) fn answer_save_requests(
+        &mut self,
+        chapter: &Chapter,
+        requests: BTreeMap<NodeId, u64>,
+    ) {
+        for (node, request) in requests {
+            if node == self.me {
+                if let Some(replica) = self.replicas.get_mut(chapter) {
+                    replica.requested_saves_mut().note_own_answer(request);
+                }
+                continue;
+            }
+
+            let replica = self.replicas.get(chapter);
+            let has_taken_over =
+                replica.is_some_and(|it| it.term().primary == self.me && !it.is_taking_handover());
+            if has_taken_over {
+                decision!(self.me, "chapter {chapter}: tells {node} that it has taken over");
+            }
+            let answer = SaveAnswer { request, has_replica: replica.is_some(), has_taken_over };
+            self.send(node, chapter, Payload::SaveAnswer(answer));
+        }
     }
 }

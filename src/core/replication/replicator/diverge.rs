@@ -106,7 +106,8 @@ impl Replicator {
 
     /// Takes a replica out of its chapter. `other`: a node whose log differs, to be told.
     pub(super) fn diverge(&mut self, now: Moment, chapter: &Chapter, other: Option<NodeId>) {
-        let replica = self.replicas.remove(chapter).expect("a replica is removed once");
+        let mut replica = self.replicas.remove(chapter).expect("a replica is removed once");
+        self.answer_save_requests(chapter, replica.requested_saves_mut().take_all());
         if let Some(other) = other.filter(|other| self.is_connected(*other)) {
             self.send(other, chapter, Payload::Diverged);
         }

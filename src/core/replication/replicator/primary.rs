@@ -95,7 +95,8 @@ impl Replicator {
     }
 
     pub(super) fn remove(&mut self, chapter: &Chapter) {
-        let replica = self.replicas.remove(chapter).expect("a replica is removed once");
+        let mut replica = self.replicas.remove(chapter).expect("a replica is removed once");
+        self.answer_save_requests(chapter, replica.requested_saves_mut().take_all());
         if replica.has_waiting_publishers() {
             // All records are finished, so publishers need no replicas.
             let through = replica.end().seq;

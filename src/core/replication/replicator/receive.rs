@@ -220,6 +220,8 @@ impl Replicator {
             Payload::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
             }
+            Payload::SaveRequest(request) => self.receive_save_request(from, &chapter, request),
+            Payload::SaveAnswer(answer) => self.receive_save_answer(from, &chapter, answer),
             Payload::Diverged => self.diverge(now, &chapter, None),
             Payload::Fetch { first, end } => {
                 self.receive_fetch(from, chapter, first.into()..end.into())
@@ -512,6 +514,7 @@ impl Replicator {
         self.apply_updates(now, chapter, &updates, Some(from));
         let replica = &self.replicas[chapter];
         let term = replica.term();
+        self.depositions += u64::from(term > before && replica.is_primary());
         if term > before && replica.is_primary() && self.homes.is_home(&chapter.topic) {
             // All chapters belong to the home. A pause in their delivery would break the order.
             return self.renew_term(now, chapter);

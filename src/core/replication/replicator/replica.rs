@@ -13,7 +13,7 @@
 //! | `divergence` | what is needed to notice that two replicas have diverged |
 //! | `hole` | the repair of a log that ends before a hole |
 //! | `attempts`, `progress_file` | earlier deliveries of unfinished messages, and their file |
-//! | `state_file` | which version of the state is saved |
+//! | `state_file`, `requested_saves` | which version of the state is saved, and who waits for that |
 //!
 //! A node reports a finished mark: the end up to which it needs no records. That is the end of the
 //! longest log that it knows of, so it need not fetch finished records to report it.
@@ -24,6 +24,7 @@ mod divergence;
 mod hole;
 mod peers;
 mod progress_file;
+mod requested_saves;
 mod role;
 mod state_file;
 mod writing;
@@ -44,6 +45,7 @@ pub(crate) use self::hole::{RETRY_AFTER, SalvageKind};
 pub(crate) use self::peers::FinishedMark;
 use self::peers::Peer;
 use self::progress_file::ProgressFile;
+use self::requested_saves::RequestedSaves;
 pub use self::role::Role;
 use self::role::RoleState;
 pub(crate) use self::state_file::SavePurpose;
@@ -64,6 +66,7 @@ pub(crate) struct Replica {
     recent: Finished,
     recent_from: u64,
     state_file: StateFile,
+    requested_saves: RequestedSaves,
     /// When the regular round last saved the state.
     progress_saved: Moment,
     /// Channels to add once another node has sent a list. See [`Input::Assumed`](crate::Input).
@@ -135,6 +138,7 @@ impl Replica {
             recent: BTreeMap::new(),
             recent_from: 1,
             state_file: StateFile::default(),
+            requested_saves: RequestedSaves::default(),
             progress_saved: now,
             assumed: Vec::new(),
             prior_attempts: BTreeMap::new(),
@@ -208,6 +212,19 @@ impl Replica {
 
     pub(crate) const fn state_file_mut(&mut self) -> &mut StateFile {
         &mut self.state_file
+    }
+
+    /// Grows with each change of the state.
+    pub(crate) const fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(crate) const fn requested_saves(&self) -> &RequestedSaves {
+        &self.requested_saves
+    }
+
+    pub(crate) const fn requested_saves_mut(&mut self) -> &mut RequestedSaves {
+        &mut self.requested_saves
     }
 
     pub(crate) const fn damage(&self) -> &Damage {

@@ -9,6 +9,7 @@
 //! | a new channel, replica or gap | yes | yes | later records and frames |
 //! | a new term | yes | the bytes, not the name | the handover |
 //! | progress, once in `-sync-timeout` | no | the bytes, not the name | freeing files |
+//! | one that a request waits for | no | with `fsync` | the answer to a cancellation |
 //! | the final one | no | yes | forgetting the chapter |
 
 use std::collections::VecDeque;
@@ -28,6 +29,9 @@ use crate::frame::StatusKind;
 /// Longest time between two saves of progress, whatever `-sync-timeout` says. The files of finished
 /// records go only after a save.
 const PROGRESS_PERIOD_MAX: Duration = Duration::from_secs(10);
+
+/// A state with more ranges of finished records than this is saved less often.
+const RANGES_PER_PERIOD: usize = 20_000;
 
 /// A secondary that has got no records for this long makes its final save, although the chapter may
 /// still be open. It then needs no more rounds, and frees its last file.
@@ -123,6 +127,9 @@ impl Replicator {
         let period = self.config.sync_timeout.min(PROGRESS_PERIOD_MAX);
         let mut due = Vec::new();
         for (chapter, replica) in self.active_replicas() {
+            // A large cancellation leaves so many ranges that their saves would keep the disk busy.
+            let slowdown = 1 + replica.state().range_count() / RANGES_PER_PERIOD;
+            let period = (period * slowdown as u32).min(PROGRESS_PERIOD_MAX);
             if let Some(since) = replica.unsaved_since().filter(|at| now.since(*at) >= period) {
                 due.push((since, chapter));
             }
@@ -167,9 +174,25 @@ impl Replicator {
         }
     }
 
+    /// Handles the end of the save with this `version`.
+    pub(super) fn end_save(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        version: u64,
+        is_saved: bool,
+    ) {
+        if is_saved {
+            self.saved(now, chapter, version)
+        } else {
+            self.not_saved(now, chapter)
+        }
+        self.end_requested_save(chapter, version, is_saved);
+    }
+
     /// The disk refuses the state of a chapter. Records that rely on the state are not written, and
     /// none are sent.
-    pub(super) fn not_saved(&mut self, now: Moment, chapter: &Chapter) {
+    fn not_saved(&mut self, now: Moment, chapter: &Chapter) {
         self.replicas[chapter].state_file_mut().refused();
         let relies_on_it = |output: &Output| match output {
             Output::Read { chapter: of, .. } | Output::Write { chapter: of, .. } => of == chapter,
@@ -190,7 +213,7 @@ impl Replicator {
         self.acknowledge(now, chapter);
     }
 
-    pub(super) fn saved(&mut self, now: Moment, chapter: &Chapter, version: u64) {
+    fn saved(&mut self, now: Moment, chapter: &Chapter, version: u64) {
         if self.replicas[chapter].state_file_mut().set_on_disk(true) {
             // The records have waited for this node's disk so far, and not for the replicas.
             self.replicas[chapter].restart_lateness(now);

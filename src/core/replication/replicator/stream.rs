@@ -7,6 +7,7 @@ use std::time::Duration;
 use grapevine_protocol::{Moment, TopicName};
 use grapevine_storage::Span;
 
+use super::confirmation::SaveExchanges;
 use super::window::Window;
 use crate::capacity::{Capacity, CapacityAccount};
 use crate::chapter::Chapter;
@@ -69,6 +70,7 @@ pub(super) struct Stream {
     /// Chapters with records to send for a new replica. They go when `waiting` is empty.
     pub(super) repairs: BTreeSet<Chapter>,
     pub(super) window: Window,
+    pub(super) saves: SaveExchanges,
 }
 
 /// Consecutive records, and their bytes that have arrived.
@@ -117,6 +119,7 @@ impl Stream {
             waiting: BTreeSet::new(),
             repairs: BTreeSet::new(),
             window: Window::new(),
+            saves: SaveExchanges::new(),
         }
     }
 

@@ -7,7 +7,9 @@ use super::{FRAME_HEAD_BYTES, HEADER_BYTES, MAGIC};
 use crate::codec::{DecodeError, Decoder};
 use crate::log_id::LogId;
 use crate::record::{Position, u32_at, u64_at};
-use crate::saved::{ChannelEntry, Flaw, Found, FoundChannel, Frame, SavedChannel, SavedMessage};
+use crate::saved::{
+    ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedCursor, SavedMessage,
+};
 
 /// A channel while the frames are read.
 #[derive(Default)]
@@ -15,6 +17,8 @@ struct Channel {
     state: Option<SavedChannel>,
     /// The pending messages by log and seq, from the first changes on.
     pending: Option<BTreeMap<(LogId, u64), SavedMessage>>,
+    /// The ends of the jumps by log and first seq, from the first changes on.
+    jumps: Option<BTreeMap<LogId, BTreeMap<u64, Position>>>,
     /// Set if a frame is lost since the channel was written whole: the end of the compacted log
     /// before that frame. Later changes do not count, as they may build on the lost ones.
     stale_from: Option<Position>,
@@ -103,9 +107,14 @@ impl Replay {
     }
 
     fn finish(mut self) -> Found {
-        for (name, Channel { mut state, pending, stale_from }) in self.channels {
+        for (name, Channel { mut state, pending, jumps, stale_from }) in self.channels {
             if let (Some(state), Some(pending)) = (&mut state, pending) {
                 state.pending = pending.into_values().collect();
+            }
+            for (log_id, ends) in jumps.unwrap_or_default() {
+                if let Some(cursor) = state.as_mut().and_then(|it| it.cursors.get_mut(&log_id)) {
+                    cursor.jumps = ends.into_iter().map(|(at, to)| Jump { at, to }).collect();
+                }
             }
             let compacted_end = state.as_ref().map(|_| stale_from.unwrap_or(self.compacted_end));
             let found = FoundChannel { state, compacted_end: compacted_end.unwrap_or_default() };
@@ -130,6 +139,27 @@ impl Channel {
         }
         pending.extend(new.pending.into_iter().map(by_record));
         state.is_paused = new.is_paused;
+        let jumps = self.jumps.get_or_insert_with(|| {
+            let mut jumps = BTreeMap::new();
+            add_jumps(&mut jumps, &state.cursors);
+            jumps
+        });
+        add_jumps(jumps, &new.cursors);
         state.cursors = new.cursors;
+    }
+}
+
+/// Adds the jumps of `cursors` to the earlier ones, and drops those that the cursors have passed.
+fn add_jumps(
+    all: &mut BTreeMap<LogId, BTreeMap<u64, Position>>,
+    cursors: &BTreeMap<LogId, SavedCursor>,
+) {
+    all.retain(|log_id, _| cursors.contains_key(log_id));
+    for (log_id, cursor) in cursors {
+        let ends = all.entry(*log_id).or_default();
+        while ends.first_key_value().is_some_and(|(at, _)| *at < cursor.next.seq) {
+            ends.pop_first();
+        }
+        ends.extend(cursor.jumps.iter().map(|jump| (jump.at, jump.to)));
     }
 }

@@ -25,6 +25,8 @@ pub(super) struct Leg {
     is_closed: bool,
     /// The time of its last message, lease or answer. A leg must not end before it has sent that.
     active_at: Moment,
+    /// The timestamp of the message whose lease comes next.
+    lease_timestamp: Option<i64>,
 }
 
 impl Leg {
@@ -36,6 +38,7 @@ impl Leg {
             worker_state: None,
             is_closed: false,
             active_at: now,
+            lease_timestamp: None,
         }
     }
 
@@ -115,6 +118,14 @@ impl Leg {
     /// Asks the node for no more messages.
     pub(super) fn close(&mut self) {
         request::cls(self.to.wire.commands());
+    }
+
+    pub(super) const fn note_lease_timestamp(&mut self, timestamp: i64) {
+        self.lease_timestamp = Some(timestamp);
+    }
+
+    pub(super) const fn take_lease_timestamp(&mut self) -> Option<i64> {
+        self.lease_timestamp.take()
     }
 
     pub(super) const fn note_closed(&mut self) {

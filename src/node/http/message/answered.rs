@@ -17,11 +17,14 @@ pub(super) const NOT_IN_FLIGHT: ApiError = ApiError::not_found("NOT_IN_FLIGHT");
 pub(super) const TIMEOUT_TOO_LONG: ApiError = ApiError::bad_request("TIMEOUT_TOO_LONG");
 pub(in crate::http) const INVALID_DELAY: ApiError = ApiError::bad_request("INVALID_ARG_DELAY");
 pub(super) const INVALID_TIMEOUT: ApiError = ApiError::bad_request("INVALID_ARG_TIMEOUT");
+pub(super) const AMBIGUOUS_ID: ApiError =
+    ApiError { status: StatusCode::CONFLICT, code: "AMBIGUOUS_ID" };
 const NODE_TOO_OLD: ApiError =
     ApiError { status: StatusCode::NOT_IMPLEMENTED, code: "NODE_TOO_OLD" };
 
 /// The errors with which a single receipt is refused.
-const REFUSALS: [ApiError; 11] = [
+const REFUSALS: [ApiError; 12] = [
+    AMBIGUOUS_ID,
     INVALID_RECEIPT,
     NOT_IN_FLIGHT,
     FORBIDDEN,

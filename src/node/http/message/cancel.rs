@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use grapevine_broker::{JobAction, JobFilter};
+use grapevine_broker::{JobAction, JobChange, JobFilter};
 use grapevine_executor::Host as _;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_protocol::documents::MemberState;
@@ -77,10 +77,9 @@ impl JobRequest {
 
     async fn here(&self) -> Result<JobsDocument, ApiError> {
         let filter = self.filter().ok_or(ApiError::bad_request("NEEDS_ONCE"))?;
-        let queue = (&self.topic, self.channel.clone());
-        let running =
-            Running::begin(&self.node, queue, JobAction::Cancel, filter, self.only_finds());
-        match running.await {
+        let change =
+            JobChange::new(self.channel.clone(), JobAction::Cancel, filter, self.only_finds());
+        match Running::begin(&self.node, &self.topic, change).await {
             Ok(running) => Ok(running.work_until(None).await?.0),
             Err(error) => without_queue(&self.node, &self.topic, error),
         }

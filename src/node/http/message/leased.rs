@@ -62,7 +62,7 @@ async fn answer_lease(
         Verdict::Reject(detail) => {
             // Only the node that holds the message can store the dead letter.
             let letter = NewLetter::new(topic.clone(), channel.clone(), *id).map_err(failure)?;
-            reject::anywhere(node, caller, letter, detail).await?;
+            reject::anywhere(node, caller, (letter, lease.timestamp()), detail).await?;
             Answer::End(Outcome::Finished)
         }
     };

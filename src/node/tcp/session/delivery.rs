@@ -25,7 +25,7 @@ use super::{PULL_BYTES_MAX, Session};
 use crate::gateway::legs::Legs;
 use crate::gateway::words::{
     COUNTED, END_ISOLATION, ISOLATE, NODE_SCOPE, NOT_COUNTED, UNSEEN, lease_in, of_lease,
-    taken_lease_in, worker_in,
+    of_timestamp, taken_lease_in, worker_in,
 };
 use crate::health::DISK_HANGS;
 use crate::stalls::DiskWait;
@@ -265,6 +265,9 @@ impl Session {
                 let refused = apply_locked(answers, core, now, wakes, channel, id, output);
                 if self.notifier.reports_worker() {
                     for lease in core.take_untold_leases(channel, id) {
+                        if let Some(timestamp) = lease.timestamp() {
+                            frame::response(output, of_timestamp(timestamp).as_bytes());
+                        }
                         frame::response(output, of_lease(&lease, now.mono).as_bytes());
                         self.has_responses = true;
                     }

@@ -34,7 +34,8 @@ pub(crate) enum Frame {
     Notification(Notification),
     /// Whether the consumer must have one message at a time.
     Isolation(bool),
-    Lease(WireLease),
+    /// A lease, and the timestamp of its message.
+    Lease(WireLease, Option<i64>),
     /// `CLOSE_WAIT`.
     Closed,
     /// The end of the connection.

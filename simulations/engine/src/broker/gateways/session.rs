@@ -141,10 +141,10 @@ impl Session {
             Frame::Notification(Notification::Ready) => self.table.notified(leg.into()),
             Frame::Notification(Notification::Idle) => self.table.notified_idle(leg.into(), now),
             Frame::Isolation(is_isolated) => self.table.set_isolated(leg.into(), is_isolated),
-            Frame::Lease(numbers) => {
+            Frame::Lease(numbers, timestamp) => {
                 open.active_at = now;
                 let lease = JobLease::decode(numbers, now).expect("a node has written it");
-                self.table.leased(leg.into(), lease, now);
+                self.table.leased(leg.into(), lease.with_timestamp(timestamp), now);
             }
             Frame::Closed => open.is_closed = true,
             Frame::End => self.lose_leg(leg),
@@ -189,7 +189,9 @@ impl Session {
 
     /// For how long the consumer has had credit and no message.
     pub(crate) fn idle_time(&self, now: Moment) -> Duration {
-        self.idle_since.map_or(Duration::ZERO, |since| now.since(since))
+        // The job of a lost node still takes its credit.
+        let since = self.idle_since.zip(self.free_since).map(|(idle, free)| idle.max(free));
+        since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// Takes the consumer's RDY.

@@ -20,7 +20,7 @@ impl Process {
     /// Starts a process, which loads its files. An unreadable file is an error.
     pub(crate) fn start(store: &Store, options: Options, now: Now) -> io::Result<Self> {
         let mark = IdSource::load_mark(&store.node())?;
-        let ids = IdSource::new(options.id_bits, mark.unwrap_or(0));
+        let ids = IdSource::new(options.id_bits, mark.unwrap_or(0).max(options.id_floor));
         let mut process = Self::empty(options, ids);
         for topic in store.topics() {
             let Some(dir) = store.dir(topic) else { continue };

@@ -23,6 +23,8 @@ pub(crate) struct Options {
     pub(crate) msg_timeout: Duration,
     /// The node's bits of message ids.
     pub(crate) id_bits: u16,
+    /// Its ids are above this one.
+    pub(crate) id_floor: u64,
     /// The limits of key queues and of moves.
     pub(crate) order: OrderLimits,
     /// The policies of all queues.

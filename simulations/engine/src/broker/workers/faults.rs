@@ -19,6 +19,10 @@ const RECOVERY_TIME: Duration = Duration::from_secs(12);
 pub(super) struct Faults {
     times: Vec<Range<u64>>,
     outage_since: Option<u64>,
+    /// Those of `times` that belong to partitions.
+    partitions: Vec<Range<u64>>,
+    /// When the process of a node was frozen.
+    standstills: Vec<(usize, Range<u64>)>,
 }
 
 impl Faults {
@@ -26,6 +30,24 @@ impl Faults {
     pub(super) fn add(&mut self, now: u64, lasts: Option<Duration>) {
         let end = lasts.map_or(u64::MAX, |lasts| now + nanos(lasts + RECOVERY_TIME));
         self.times.push(now.saturating_sub(nanos(UNSAVED_TIME))..end);
+    }
+
+    /// Notes that a fault which begins `now` is a partition.
+    pub(super) fn add_partition(&mut self, now: u64, lasts: Duration) {
+        self.partitions.push(now..now + nanos(lasts + RECOVERY_TIME));
+    }
+
+    pub(super) fn is_partitioned(&self, at: u64) -> bool {
+        self.partitions.iter().any(|partition| partition.contains(&at))
+    }
+
+    /// Notes that a fault which begins `now` freezes a node.
+    pub(super) fn add_standstill(&mut self, node: usize, now: u64, lasts: Duration) {
+        self.standstills.push((node, now..now + nanos(lasts)));
+    }
+
+    pub(super) fn has_stood_still(&self, node: usize, at: u64) -> bool {
+        self.standstills.iter().any(|(frozen, time)| *frozen == node && time.contains(&at))
     }
 
     /// Notes that all nodes begin to stop. Only the last of them learns of the last answers, and it

@@ -1,6 +1,5 @@
 //! The requests of operators that may drop a job, hold it up, or bring it again.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use crate::broker::requests::SKEW_NS_MAX;
@@ -56,14 +55,6 @@ impl Requests {
         })
     }
 
-    /// Whether a seek has asked to drop the jobs of that age during a `fault`.
-    pub(super) fn drops_during(&self, channel: u32, sent_at: u64, fault: &Range<u64>) -> bool {
-        self.of(channel).filter(|made| fault.contains(&made.at)).any(|made| {
-            let Effect::Replay { from, drops } = made.effect else { return false };
-            drops && sent_at < from + SKEW_NS_MAX
-        })
-    }
-
     /// Whether a request may have taken a job from its worker after `since`.
     pub(super) fn may_interrupt(&self, channel: u32, since: u64) -> bool {
         self.of(channel).any(|made| match made.effect {
@@ -83,11 +74,17 @@ impl Requests {
 
     /// Whether a replay may have begun a job anew after `since`. It was stored by `stored_at`.
     pub(super) fn may_replay(&self, channel: u32, stored_at: u64, since: u64) -> bool {
-        self.of(channel).any(|made| match made.effect {
+        self.count_replays(channel, stored_at, since) > 0
+    }
+
+    /// The number of such replays.
+    pub(super) fn count_replays(&self, channel: u32, stored_at: u64, since: u64) -> usize {
+        let replays = self.of(channel).filter(|made| match made.effect {
             Effect::Replay { from, .. } => {
                 from < stored_at.saturating_add(SKEW_NS_MAX) && since < made.at + nanos(REPLAY_TIME)
             }
             Effect::Drop | Effect::Pause { .. } => false,
-        })
+        });
+        replays.count()
     }
 }

@@ -46,8 +46,8 @@ impl RunningJob {
         Self { worker, channel, key, message, began_at: now, touched_at: now, timeout }
     }
 
-    pub(super) const fn is(&self, channel: u32, id: u64) -> bool {
-        self.channel == channel && self.message.id == id
+    pub(super) const fn is(&self, (number, channel): (u64, u32), id: u64) -> bool {
+        self.message.number == number && self.channel == channel && self.message.id == id
     }
 
     fn is_in_time(&self, now: u64) -> bool {
@@ -62,11 +62,13 @@ impl WorkerLedger {
             job.is_in_time(now)
                 && !self.faults.touch_any(job.began_at, now)
                 && !self.requests.may_interrupt(job.channel, job.began_at)
+                && !self.shared_ids.contains(&job.message.id)
         });
     }
 
     /// W6 and W7: checks a job that begins against those that are running.
     pub(crate) fn begin(&mut self, job: RunningJob) -> Result<(), Violation> {
+        let is_shared = self.is_shared(job.message);
         self.forget_lost_jobs(job.began_at);
         let RunningJob { channel, message: Delivered { id, number, .. }, .. } = job;
         let others =
@@ -82,8 +84,9 @@ impl WorkerLedger {
             self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
         let is_touched = |job: &Job| job.is_touched_by(&self.faults);
         let may_have_copy =
-            is_replayed || self.jobs.get(&(number, channel)).is_some_and(is_touched);
-        if let Some(other) = others.iter().find(|it| it.is(channel, id) && !may_have_copy) {
+            is_replayed || is_shared || self.jobs.get(&(number, channel)).is_some_and(is_touched);
+        if let Some(other) = others.iter().find(|it| it.is((number, channel), id) && !may_have_copy)
+        {
             return broken(KEEPS_JOB, format!("runs-at={}", other.worker.0));
         }
         // With `scope = "node"` each node counts for itself, and a new policy spares running jobs.

@@ -154,6 +154,13 @@ impl World<'_> {
         ends.fold(since, u64::max)
     }
 
+    /// When the last freeze of a node has ended, or 0. Nobody looks at its lists during a freeze.
+    fn last_resumed(&self, index: usize) -> u64 {
+        let freezes = self.plan.faults.iter().filter(|it| it.fault == Fault::Pause { node: index });
+        let ends = freezes.filter_map(|it| Some(nanos(it.at + it.lasts?)));
+        ends.filter(|end| *end <= self.now).max().unwrap_or(0)
+    }
+
     /// F2: a node waits for one that it has reached until that one's `forget_after` is over.
     fn waits_long_enough(&self, b: &Brokers, viewer: usize, awaited: &Awaited) -> Result {
         for (node, seen) in b.absences.seen_by(viewer) {
@@ -186,7 +193,7 @@ impl World<'_> {
         (node, seen): (NodeId, Sighting),
         awaited: &Awaited,
     ) -> Option<&'static str> {
-        if self.now <= seen.listed_at + nanos(FOLLOWS_WITHIN) {
+        if self.now <= seen.listed_at.max(self.last_resumed(viewer)) + nanos(FOLLOWS_WITHIN) {
             return None;
         }
         // A new node at the same address takes the place of the old one at once.

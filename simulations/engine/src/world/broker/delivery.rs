@@ -216,6 +216,9 @@ impl World<'_> {
                 self.check_job(b, subscription, message)?;
                 self.check_delivery(b, subscription, message)?;
             }
+            if let Some(workers) = &mut b.workers {
+                workers.pulled(index, channel, message, self.now)?;
+            }
             if leg.is_none() {
                 self.begin_direct_job(b, subscription, message);
             }

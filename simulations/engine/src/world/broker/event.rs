@@ -82,6 +82,8 @@ pub(in crate::world) enum BrokerEvent {
     SetRetention,
     /// An operator ends the pause of a topic or a channel.
     Resume { topic: u32, channel: Option<u32> },
+    /// A retry or a cancellation goes on.
+    JobCommand,
     /// An operator rewinds a channel.
     Seek { number: u32 },
     /// An operator creates a channel with `from=oldest`.
@@ -156,6 +158,7 @@ impl BrokerEvent {
             Self::Seek { number } => (106, number),
             Self::LateChannel { topic, .. } => (107, topic),
             Self::Resume { topic, .. } => (108, topic),
+            Self::JobCommand => (111, 0),
         }
     }
 }

@@ -1,5 +1,8 @@
-//! The publishers and workers of a run with `everything`. `requests` has its operator.
+//! The publishers and workers of a run with `everything`. `requests` and `job_commands` have
+//! its operator, and `limits` looks at its queues.
 
+mod job_commands;
+mod limits;
 mod requests;
 
 use std::collections::BTreeSet;
@@ -8,6 +11,7 @@ use std::time::Duration;
 use grapevine_broker::DeadLetter;
 use grapevine_replication::Leaving;
 
+pub(crate) use self::job_commands::JobCommand;
 use super::Result;
 use crate::broker::observer::Place;
 use crate::broker::policies::number;

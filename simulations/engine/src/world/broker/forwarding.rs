@@ -250,13 +250,17 @@ impl World<'_> {
             let is_unreplicated =
                 b.named.as_ref().is_some_and(|it| it.is_unreplicated(part[0].number));
             let mut part = Messages::of_keys(b, at, part, self.broker_now(index).wall);
+            let before = self.sample_queues(b, at);
+            let bytes = part.batch.bytes();
             let stored = self.on_topic(b, index, topic, |machine, topic| {
                 if place > 0 {
                     Executor::new(machine).end_chapters(topic);
                 }
                 store(machine, topic, &mut part.batch, is_unreplicated)
             });
-            let answer = match stored.unwrap_or(Err(PublishError::Exiting)) {
+            let stored = stored.unwrap_or(Err(PublishError::Exiting));
+            self.check_publish_limits(b, at, (&before, bytes), stored.as_ref().err())?;
+            let answer = match stored {
                 Ok(published) => {
                     if place == 0 && b.named.is_none() {
                         b.home_ledger.batch_accepted(index, batch)?;

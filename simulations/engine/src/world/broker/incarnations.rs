@@ -107,7 +107,10 @@ impl World<'_> {
         }
         let places = places_in(&b.hosts[at.node].store, begun.clone());
         if let Some(chapter) = begun {
-            let numbers = places.iter().map(|(_, number)| *number).collect();
+            let numbers = Vec::from_iter(places.iter().map(|(_, number)| *number));
+            if let Some(workers) = &mut b.workers {
+                workers.copied(&numbers, self.now);
+            }
             b.home_ledger.compaction_begun(at, chapter, numbers);
         }
         b.replica_ledger.compacted(at.node, places);
@@ -215,6 +218,14 @@ impl World<'_> {
                 }
             }
         }
+        self.brokers = Some(brokers);
+    }
+
+    /// Saves what a broker has got from other nodes while it was leaving. A real node ends its
+    /// streams before its last saves.
+    pub(in crate::world) fn save_late_progress(&mut self, index: usize) {
+        let Some(mut brokers) = self.brokers.take() else { return };
+        self.finish_bookkeeping(&mut brokers, index);
         self.brokers = Some(brokers);
     }
 

@@ -37,7 +37,8 @@ impl World<'_> {
                 session.note_origin(lease.id(), to, message);
             }
             self.record_broker(to.node, "lease", message);
-            let frame = Frame::Lease(lease.encode(self.broker_now(to.node).mono));
+            let frame =
+                Frame::Lease(lease.encode(self.broker_now(to.node).mono), lease.timestamp());
             self.send_to_gateway(b, number, frame);
         }
     }

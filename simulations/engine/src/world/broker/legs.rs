@@ -194,7 +194,7 @@ impl World<'_> {
                 Frame::Message(_)
                 | Frame::Notification(_)
                 | Frame::Isolation(_)
-                | Frame::Lease(_)
+                | Frame::Lease(..)
                 | Frame::Closed => {}
             }
             // A later session of the consumer does not know this leg, and ignores its frames.

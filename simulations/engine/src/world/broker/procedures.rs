@@ -171,8 +171,11 @@ impl World<'_> {
         let id = self.nodes[index].id;
         if self.nodes[index].has_left {
             self.operated().operator.note_removed(id);
-        } else if self.is_any_node_away()? {
-            self.operated().operator.note_second_failure();
+        } else {
+            self.note_lost_machine();
+            if self.is_any_node_away()? {
+                self.operated().operator.note_second_failure();
+            }
         }
         self.crash(index, DiskFate::Destroyed, false);
         self.apply_disk_fate(index);
@@ -184,11 +187,15 @@ impl World<'_> {
 
     /// The machine is lost with its disk, its name and its address.
     fn vanish(&mut self, index: usize) {
+        self.note_lost_machine();
+        self.destroy_machine(index);
+    }
+
+    fn note_lost_machine(&mut self) {
         let now = self.now;
         if let Some(workers) = &mut self.operated().workers {
             workers.note_fault(now, Some(Duration::ZERO));
         }
-        self.destroy_machine(index);
     }
 
     /// Whether a member does not run, or misses a node that it expects.

@@ -4,15 +4,15 @@
 //! step looks for all such jobs in one pass over the pending messages, without I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::{fmt, io};
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Disk, LogId};
+use grapevine_storage::{ChapterName, Disk, LogId};
 
 use super::matches::{Match, Place};
 use super::{JobFilter, MessageState, Search, Seen, due_and_consumer, state_of};
+use crate::chapter::Role;
 use crate::clock::Now;
-use crate::pending_messages::Slot;
 use crate::topic::Topic;
 use crate::{Channel, Wakes};
 
@@ -39,11 +39,11 @@ impl JobAction {
 }
 
 /// A retry or a cancellation that is under way in one channel of this node.
-#[derive(Debug)]
 pub struct JobChange {
     channel: ChannelName,
     action: JobAction,
     is_dry_run: bool,
+    cancels_by_id: bool,
     search: Search,
     /// The records that were found. A search may meet one twice.
     found: BTreeSet<(LogId, u64)>,
@@ -53,7 +53,24 @@ pub struct JobChange {
     running: u64,
     held_back: u64,
     listed: Vec<(MessageState, Seen)>,
-    has_met_export: bool,
+    has_met_move: bool,
+    is_ambiguous: bool,
+    left_out: Option<Box<LeftOut>>,
+    /// The chapters that this node has delivered in every step so far. `None`: before the first.
+    done: Option<BTreeSet<ChapterName>>,
+    changed_chapters: BTreeSet<ChapterName>,
+}
+
+/// Says whether the jobs of a chapter stay as they are. `None` stands for the node's own logs.
+type LeftOut = dyn Fn(Option<ChapterName>) -> bool + Send + Sync;
+
+/// The logs in which a step may change jobs, each with the name of its chapter.
+type OpenLogs = BTreeMap<LogId, Option<ChapterName>>;
+
+impl fmt::Debug for JobChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JobChange").field("action", &self.action).finish_non_exhaustive()
+    }
 }
 
 impl JobChange {
@@ -64,6 +81,7 @@ impl JobChange {
         filter: JobFilter,
         is_dry_run: bool,
     ) -> Self {
+        let cancels_by_id = action == JobAction::Cancel && !is_dry_run && filter.has_ids();
         let mut search = Search::for_jobs(channel.clone(), filter);
         if action == JobAction::Cancel {
             search = search.with_backlog(|id, _| id);
@@ -72,6 +90,7 @@ impl JobChange {
             channel,
             action,
             is_dry_run,
+            cancels_by_id,
             search,
             found: BTreeSet::new(),
             postponed: BTreeMap::new(),
@@ -79,8 +98,27 @@ impl JobChange {
             running: 0,
             held_back: 0,
             listed: Vec::new(),
-            has_met_export: false,
+            has_met_move: false,
+            is_ambiguous: false,
+            left_out: None,
+            done: None,
+            changed_chapters: BTreeSet::new(),
         }
+    }
+
+    /// Leaves out the chapters that an earlier round has changed. `None` stands for the messages
+    /// without replicas.
+    #[must_use]
+    pub fn without(
+        self,
+        is_left_out: impl Fn(Option<ChapterName>) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { left_out: Some(Box::new(is_left_out)), ..self }
+    }
+
+    /// Whether it only counts.
+    pub const fn is_dry_run(&self) -> bool {
+        self.is_dry_run
     }
 
     /// The channel of the jobs.
@@ -123,9 +161,24 @@ impl JobChange {
         &self.listed
     }
 
-    /// Whether jobs may have moved to a log that was not searched.
-    pub const fn has_met_export(&self) -> bool {
-        self.has_met_export
+    /// Whether jobs may have moved to a log or a node where it has not changed them.
+    pub const fn has_met_move(&self) -> bool {
+        self.has_met_move
+    }
+
+    /// Whether it has cancelled nothing, because one of its ids belongs to two jobs.
+    pub const fn is_ambiguous(&self) -> bool {
+        self.is_ambiguous
+    }
+
+    /// The chapters in which it has changed any job.
+    pub const fn changed_chapters(&self) -> &BTreeSet<ChapterName> {
+        &self.changed_chapters
+    }
+
+    /// The chapters in which it has changed all selected jobs, once it is over.
+    pub fn done_chapters(&self) -> Vec<ChapterName> {
+        self.done.iter().flatten().copied().collect()
     }
 
     /// Takes the next step. The topic may change between two steps.
@@ -140,20 +193,25 @@ impl JobChange {
         wakes: &mut Wakes,
     ) -> io::Result<()> {
         let is_last = self.search.is_over();
-        self.has_met_export |= topic.is_exporting() && topic.unexported() > 0;
+        self.has_met_move |= topic.is_exporting() && topic.unexported() > 0;
+        let open = self.open_logs(topic);
         self.search.step(topic, now)?;
         let matches = self.search.take_matches();
         let Some(channel) = topic.channels.get_mut(&*self.channel) else {
             self.postponed.clear();
             return Ok(());
         };
+        self.is_ambiguous |= self.cancels_by_id && has_equal_ids(&matches);
+        if self.is_ambiguous {
+            return Ok(());
+        }
 
         let changed_before = self.changed;
         for found in matches {
-            self.visit(channel, found, now);
+            self.visit(channel, &open, found, now);
         }
         if is_last {
-            self.visit_postponed(channel, now);
+            self.visit_postponed(channel, &open, now);
         }
         if self.changed > changed_before && !self.is_dry_run {
             channel.wake_for_free_keys(wakes);
@@ -165,23 +223,35 @@ impl JobChange {
         Ok(())
     }
 
-    fn visit(&mut self, channel: &mut Channel, found: Match, now: Now) {
-        let Match { mut state, mut seen, location, place } = found;
-        let cursor = channel.cursors().get(location.log_id);
+    /// The logs whose jobs may be changed now.
+    fn open_logs<D: Disk>(&mut self, topic: &Topic<D>) -> OpenLogs {
+        let mut open = OpenLogs::new();
+        for (log_id, log) in topic.logs.iter() {
+            // The next primary may be running these jobs already. A later round finds them there.
+            let is_moving = log.chapter.as_ref().is_some_and(|it| it.is_suspended);
+            self.has_met_move |= is_moving && log.role() == Some(Role::Primary);
+            let is_here = !is_moving && log.role() != Some(Role::Demoted);
+            if is_here || self.is_dry_run || self.channel.is_ephemeral() {
+                open.insert(log_id, log.chapter.as_ref().map(|it| it.name));
+            }
+        }
+
+        let names = BTreeSet::from_iter(open.values().flatten().copied());
+        self.done.get_or_insert_with(|| names.clone()).retain(|name| names.contains(name));
+        if let Some(is_left_out) = &self.left_out {
+            open.retain(|_, name| !is_left_out(*name));
+        }
+        open
+    }
+
+    fn visit(&mut self, channel: &mut Channel, open: &OpenLogs, found: Match, now: Now) {
+        let Match { state, seen, location, place } = found;
         let seq = location.position.seq;
-        if let Place::Unread { .. } = place {
-            if cursor.is_none_or(|cursor| seq >= cursor.end.seq) {
-                self.held_back += u64::from(self.search.is_in_backlog());
-                return;
-            }
-            // The job may have failed at another node.
-            if let Some(prior) = cursor.and_then(|cursor| cursor.prior_attempts.get(&seq)) {
-                seen.attempts = prior.attempts;
-                if prior.due > now.wall {
-                    state = MessageState::Deferred;
-                    seen.due = prior.due;
-                }
-            }
+        if let Place::Unread { .. } = place
+            && channel.cursors().get(location.log_id).is_none_or(|cursor| seq >= cursor.end.seq)
+        {
+            self.held_back += u64::from(self.search.is_in_backlog());
+            return;
         }
         if !self.applies_to(state, seen.attempts) || !self.found.insert((location.log_id, seq)) {
             return;
@@ -189,16 +259,19 @@ impl JobChange {
 
         let is_done = match (self.action, place) {
             _ if self.is_dry_run => true,
-            _ if state == MessageState::InFlight => false,
+            // A worker may answer it before the last step.
+            _ if state == MessageState::InFlight || !open.contains_key(&location.log_id) => false,
             (JobAction::Retry, Place::Pending(slot)) => channel.retry_now(slot, now),
-            (JobAction::Retry, Place::Unread { .. }) => channel.retry_unread(location),
+            (JobAction::Retry, Place::Unread { .. }) => {
+                unreachable!("a job that has run is pending")
+            }
             (JobAction::Cancel, Place::Pending(slot)) => channel.cancel(slot),
             (JobAction::Cancel, Place::Unread { next, is_deferred }) => {
                 channel.cancel_unread(location, next, is_deferred)
             }
         };
         if is_done {
-            self.count(state, seen);
+            self.count(state, seen, open.get(&location.log_id).copied().flatten());
         } else {
             self.postponed.insert((seen.id, seen.timestamp), seen.attempts);
         }
@@ -208,44 +281,49 @@ impl JobChange {
         self.action == JobAction::Cancel || state == MessageState::Deferred && attempts > 0
     }
 
-    fn visit_postponed(&mut self, channel: &mut Channel, now: Now) {
+    fn visit_postponed(&mut self, channel: &mut Channel, open: &OpenLogs, now: Now) {
         let postponed = std::mem::take(&mut self.postponed);
         let mut found = Vec::new();
         for (slot, pending) in channel.pending().iter() {
             let Some(&attempts) = postponed.get(&(pending.id, pending.timestamp)) else { continue };
             // A job that has run since the request needs no second retry.
-            if self.action == JobAction::Cancel || pending.attempts == attempts {
+            if self.action == JobAction::Cancel || pending.attempts() == attempts {
                 let (due, consumer) = due_and_consumer(channel.pending(), slot, now);
                 let seen = Seen::of(pending.id, pending.timestamp);
-                let seen = Seen { attempts: pending.attempts, due, consumer, ..seen };
-                found.push((slot, state_of(slot, pending), seen));
+                let seen = Seen { attempts: pending.attempts(), due, consumer, ..seen };
+                found.push((slot, state_of(slot, pending), seen, open.get(&pending.log_id)));
             }
         }
 
-        let mut ready = BTreeSet::new();
-        for (slot, state, seen) in found {
-            let is_counted = match (self.action, slot) {
-                (JobAction::Retry, _) => channel.retry_now(slot, now),
-                (JobAction::Cancel, Slot::Ready(number)) => ready.insert(number),
-                (JobAction::Cancel, _) => state == MessageState::InFlight || channel.cancel(slot),
+        for (slot, state, seen, chapter) in found {
+            let is_counted = match self.action {
+                JobAction::Retry => chapter.is_some() && channel.retry_now(slot, now),
+                JobAction::Cancel if state == MessageState::InFlight => true,
+                JobAction::Cancel => chapter.is_some() && channel.cancel(slot),
             };
             if is_counted {
-                self.count(state, seen);
+                self.count(state, seen, chapter.copied().flatten());
             }
         }
-        channel.cancel_ready(&ready);
     }
 
-    fn count(&mut self, state: MessageState, seen: Seen) {
+    fn count(&mut self, state: MessageState, seen: Seen, chapter: Option<ChapterName>) {
         if state == MessageState::InFlight {
             self.running += 1;
         } else {
             self.changed += 1;
+            self.changed_chapters.extend(chapter);
         }
         if self.listed.len() < LISTED_JOBS_MAX {
             self.listed.push((state, seen));
         }
     }
+}
+
+/// Whether two of these messages have the same id, and are no copies of each other.
+fn has_equal_ids(matches: &[Match]) -> bool {
+    let stamps = BTreeSet::from_iter(matches.iter().map(|it| (it.seen.id, it.seen.timestamp)));
+    BTreeSet::from_iter(stamps.iter().map(|(id, _)| id)).len() < stamps.len()
 }
 
 #[cfg(test)]

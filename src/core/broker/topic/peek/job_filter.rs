@@ -5,7 +5,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::BodyFilter;
+use crate::id_index::WantedId;
 use crate::{KeyExtractor, Named};
+
+/// A search for more ids than this reads the whole channel, in steps.
+const LOOKED_UP_IDS_MAX: usize = 100;
 
 /// A job must meet all conditions. The default has none.
 #[derive(Default)]
@@ -33,6 +37,20 @@ impl JobFilter {
         self.ids.is_empty() && !self.needs_records()
     }
 
+    pub(super) fn has_ids(&self) -> bool {
+        !self.ids.is_empty()
+    }
+
+    /// The ids that it asks for, if they are few enough to look them up in one step.
+    pub(super) fn wanted_id(&self) -> Option<WantedId> {
+        match &self.dedup_id {
+            Some((id, _)) => Some(WantedId::Dedup(*id)),
+            None => (1..=LOOKED_UP_IDS_MAX)
+                .contains(&self.ids.len())
+                .then(|| WantedId::Messages(self.ids.iter().copied().collect())),
+        }
+    }
+
     pub(super) const fn needs_records(&self) -> bool {
         self.body.is_some() || self.dedup_id.is_some()
     }
@@ -43,7 +61,7 @@ impl JobFilter {
 
     pub(super) fn allows_record(&self, body: &[u8], stored_id: Option<u128>) -> bool {
         let has_id = self.dedup_id.as_ref().is_none_or(|(wanted, extractor)| {
-            // The record of a returned dead letter has no id, but its body may.
+            // A letter that an older build has returned has no id, but its body may.
             stored_id.or_else(|| extractor.extract(body, Named::default()).id) == Some(*wanted)
         });
         has_id && self.body.as_ref().is_none_or(|wants| wants(body))

@@ -6,6 +6,7 @@ use std::fmt;
 use grapevine_storage::Position;
 
 use super::{JobFilter, MessageState, PeekLimits, Seen};
+use crate::id_index::WantedId;
 use crate::pending_messages::Slot;
 use crate::topic_log::Location;
 
@@ -75,6 +76,23 @@ impl Matches {
         self.jobs.as_mut().map(|(_, found)| std::mem::take(found)).unwrap_or_default()
     }
 
+    /// The ids that the search asks for, if an index can find them.
+    pub(super) fn wanted_id(&self) -> Option<WantedId> {
+        match &self.jobs {
+            Some((filter, _)) => filter.wanted_id(),
+            None => self.filter.id.map(|id| WantedId::Messages(vec![id])),
+        }
+    }
+
+    /// Whether a record is wanted, as far as that is known without its state.
+    pub(super) fn selects(&self, id: u64, body: &[u8], dedup_id: Option<u128>) -> bool {
+        let allows =
+            |filter: &JobFilter| filter.allows_id(id) && filter.allows_record(body, dedup_id);
+        self.filter.id.is_none_or(|wanted| wanted == id)
+            && self.filter.body.as_ref().is_none_or(|wants| wants(body))
+            && self.jobs.as_ref().is_none_or(|(filter, _)| allows(filter))
+    }
+
     /// Whether the records of pending messages must be read.
     pub(super) fn need_records(&self) -> bool {
         self.jobs.as_ref().is_none_or(|(filter, _)| filter.needs_records())
@@ -120,8 +138,7 @@ impl Matches {
     pub(super) fn offer(&mut self, found: Match, body: &[u8], dedup_id: Option<u128>) -> bool {
         self.offered += 1;
         let is_wanted = self.may_want(found.state, found.seen.id)
-            && self.filter.body.as_ref().is_none_or(|wants| wants(body))
-            && self.jobs.as_ref().is_none_or(|(filter, _)| filter.allows_record(body, dedup_id));
+            && self.selects(found.seen.id, body, dedup_id);
         if !is_wanted {
             return false;
         }

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::ConsumerId;
 use crate::clock::Now;
+use crate::id_index::WantedId;
 use crate::in_flight::PendingMessage;
 use crate::pending_messages::{PendingMessages, Slot};
 use crate::topic::Topic;
@@ -176,9 +177,34 @@ impl Search {
         if let Some(span) = self.spans.pop_front() {
             return self.read_span(topic, span, now);
         }
+        if let Some((Source::Channel(name), wanted)) =
+            self.sources.front().zip(self.matches.wanted_id())
+            && topic.has_index_for(name, &wanted)
+        {
+            return self.look_up(topic, &name.clone(), &wanted, now);
+        }
         if let Some(source) = self.sources.pop_front() {
             self.begin(topic, source, now);
         }
+        Ok(())
+    }
+
+    /// Takes a step in a channel whose messages an index finds.
+    fn look_up<D: Disk>(
+        &mut self,
+        topic: &mut Topic<D>,
+        channel: &ChannelName,
+        wanted: &WantedId,
+        now: Now,
+    ) -> io::Result<()> {
+        if !topic.complete_indexes()? {
+            return Ok(());
+        }
+        self.sources.pop_front();
+        self.logs = topic.logs.iter().map(|(log_id, log)| (log_id, log.age())).collect();
+        let offered = self.matches.offered();
+        self.unread = topic.offer_by_id(channel, wanted, &mut self.matches, now)?.or(self.unread);
+        self.total += self.matches.offered() - offered;
         Ok(())
     }
 
@@ -305,7 +331,7 @@ impl Search {
             let mut offer = |body: &[u8], dedup_id| {
                 bytes += body.len();
                 let seen = Seen::of(pending.id, pending.timestamp);
-                let seen = Seen { attempts: pending.attempts, due, consumer, ..seen };
+                let seen = Seen { attempts: pending.attempts(), due, consumer, ..seen };
                 let place = Place::Pending(slot);
                 let found = Match { state, seen, location: pending.location(), place };
                 self.matches.offer(found, body, dedup_id);

@@ -15,12 +15,15 @@ use crate::topic_log::{Location, TopicLog};
 /// The most bytes that a search reads while it holds the topic's lock, plus one record.
 pub(super) const STEP_BYTES_MAX: usize = 256 << 10;
 
+/// A search does not read a range of so many records that its channel skips.
+const LONG_JUMP_MIN: u64 = 256;
+
 #[derive(Clone, Debug)]
 pub(super) struct Span {
     log_id: LogId,
     next: Position,
     until: u64,
-    /// Records that other nodes have finished, or that a seek has left pending.
+    /// Records that are finished or pending.
     passed: Arc<Ranges>,
     /// Outside these seqs, deferred publishes are among the channel's pending messages.
     not_pending: Range<u64>,
@@ -34,7 +37,8 @@ pub(super) struct Span {
 impl Span {
     /// What a channel has not read of a log, without the ranges that it skips.
     pub(super) fn of_cursor(log_id: LogId, cursor: &ChannelCursor) -> Vec<Self> {
-        let mut passed = cursor.elsewhere.clone();
+        let mut passed = Ranges::from_iter(cursor.jumps.iter().map(|jump| (jump.at, jump.to.seq)));
+        passed.union(&cursor.elsewhere);
         passed.union(&cursor.kept);
         let mut rest = Self {
             log_id,
@@ -48,7 +52,8 @@ impl Span {
             bytes_read: 0,
         };
         let mut spans = Vec::new();
-        for jump in cursor.jumps.iter() {
+        // Each span costs a step, so short jumps are read through.
+        for jump in cursor.jumps.iter().filter(|jump| jump.to.seq - jump.at >= LONG_JUMP_MIN) {
             spans.push(Self { until: jump.at.min(rest.until), ..rest.clone() });
             rest.next = rest.next.max(jump.to);
         }

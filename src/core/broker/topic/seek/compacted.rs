@@ -1,76 +1,60 @@
-//! A seek in compacted chapters, whose messages are not sorted by time.
+//! A seek in compacted logs and chapters, whose messages are not sorted by time.
 //!
-//! At the writer, all their unfinished messages are pending, and a seek looks at each of these. At
-//! a later primary, channels read such a chapter like any other.
+//! All their unfinished messages are pending, and a seek looks at each of these. A replay never
+//! reads such a log, because it gets the originals.
 
-use std::io;
-use std::ops::ControlFlow;
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{Disk, LogId, ReplayMark};
 
-use grapevine_storage::{Disk, LogId, Ranges, Record, ReplayMark};
-
-use super::{STEP_BYTES_MAX, Search, Seek, Target};
-use crate::ClockSteps;
+use super::{Coverage, Seek};
 use crate::chapter::Role;
-use crate::clock::{Now, Stamp};
 use crate::in_flight::PendingMessage;
 use crate::topic::Topic;
 use crate::topic_log::TopicLog;
 
 impl Seek {
-    /// Runs one step of the search in a compacted chapter of another node.
-    pub(super) fn search_compacted<D: Disk>(
-        &mut self,
-        id: LogId,
-        log: &mut TopicLog<D>,
-        clock_steps: &ClockSteps,
-        now: Now,
-    ) -> io::Result<()> {
-        let end = log.high_watermark;
-        // A replay gets the originals of these messages, so only a drop must tell them apart.
-        if !self.drops || self.target == Target::Newest {
-            self.set_found(id, end);
-            return Ok(());
-        }
-
-        let search = self.searches.entry(id).or_insert(Search::new(log.replay_start()));
-        let older = self.older.entry(id).or_default();
-        let from = search.read_until.max(log.replay_start()).min(end);
-        log.records.read(from, end.seq, &mut |record: Record<'_>| {
-            let timestamp = clock_steps.published(Stamp::of(&record), now);
-            if self.target.is_after(Stamp { id: record.id, timestamp }) {
-                if search.from == record.position {
-                    search.from = record.next;
-                } else {
-                    older.insert(record.position.seq, record.next.seq);
-                }
-            }
-            search.read_until = record.next;
-            if record.next.offset - from.offset < STEP_BYTES_MAX {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        })?;
-        search.is_over = search.read_until <= from;
-        Ok(())
+    /// Whether a pending message of a compacted log is dropped.
+    pub(super) fn drops_compacted(&self, pending: &PendingMessage) -> bool {
+        self.drops
+            && self.target.is_after(pending.stamp())
+            && !self.spared_logs.contains(&pending.log_id)
+            && !self.spared_letters.contains(&pending.location())
     }
 
-    /// The records of a log that are dropped although they lie behind the position of the target.
-    pub(super) fn older_in(&self, id: LogId) -> Ranges {
-        self.older.get(&id).cloned().unwrap_or_default()
-    }
-
-    /// Whether a message is among those.
-    pub(super) fn is_older(&self, pending: &PendingMessage) -> bool {
-        self.older.get(&pending.log_id).is_some_and(|older| older.contains(pending.position.seq))
+    fn covers_compacted<D: Disk>(&self, log: &TopicLog<D>) -> bool {
+        let Some(chapter) = &log.chapter else { return self.coverage == Coverage::AllLogs };
+        let has_had_it = self.mark.is_some_and(|mark| chapter.replays.contains(mark));
+        !has_had_it && [Coverage::AllLogs, Coverage::Chapter(chapter.name)].contains(&self.coverage)
     }
 }
 
 impl<D: Disk> Topic<D> {
-    /// Notes that this node's compacted chapters have had a seek. Their next primary would
-    /// otherwise apply it again, and drop the dead letters that were returned since.
-    pub(super) fn mark_own_compacted(&mut self, mark: ReplayMark) {
-        for (_, log) in self.logs.iter_mut().filter(|(id, _)| id.is_compacted()) {
+    /// The same seek, with the compacted messages that it must not drop.
+    pub(super) fn spare_compacted(&mut self, channel: &ChannelName, seek: &Seek) -> Seek {
+        let mut seek = seek.clone();
+        let compacted = self.logs.iter().filter(|(id, _)| id.is_compacted());
+        let spared = compacted.filter(|(_, log)| !seek.covers_compacted(log));
+        seek.spared_logs = spared.map(|(id, _)| id).collect();
+
+        // Across a partition, a letter may be returned here before this node hears of the request.
+        if let Some(mark) = seek.mark.filter(|_| seek.drops) {
+            let is_at_risk = |it: &PendingMessage| seek.drops_compacted(it);
+            seek.spared_letters = self.returned_since(channel, mark.requested_at(), is_at_risk);
+        }
+        seek
+    }
+
+    /// Whether a seek may drop messages of any compacted log.
+    pub(super) fn drops_in_compacted(&self, seek: &Seek) -> bool {
+        let is_covered = |id: LogId| id.is_compacted() && !seek.spared_logs.contains(&id);
+        seek.drops && self.logs.iter().any(|(id, _)| is_covered(id))
+    }
+
+    /// Notes that compacted chapters have had a seek. Their next primary would otherwise apply it
+    /// again, and drop what a later replay has put there.
+    pub(super) fn mark_compacted(&mut self, seek: &Seek, mark: ReplayMark) {
+        let compacted = self.logs.iter_mut().filter(|(id, _)| id.is_compacted());
+        for (_, log) in compacted.filter(|(id, _)| !seek.spared_logs.contains(id)) {
             if let Some(chapter) = log.chapter.as_mut().filter(|it| it.role == Role::Primary) {
                 chapter.replays.skip(mark);
             }

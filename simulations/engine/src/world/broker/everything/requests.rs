@@ -1,13 +1,11 @@
 //! An operator who asks for all that the manual offers for a queue.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use grapevine_broker::{JobAction, JobChange, JobFilter, MessageState, PeekLimits};
+use grapevine_broker::{IdSource, JobAction, MessageState, PeekLimits};
 use grapevine_executor::{Executor, Host as _, Request};
 use grapevine_replication::{PolicyText, Replay};
 
-use crate::broker::policies::number;
 use crate::broker::workers::Effect;
 use crate::broker::{Brokers, LocalTopic, names};
 use crate::rng::Draw;
@@ -19,9 +17,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// Share of the pauses, emptyings and deletions that are about the whole topic.
 const TOPIC_SHARE: f64 = 0.3;
-
-/// A retry or a cancellation is for one of so many customers.
-const CUSTOMERS: usize = 3;
 
 #[derive(Clone, Copy)]
 enum Operation {
@@ -91,7 +86,9 @@ impl World<'_> {
                 self.ask(b, at, Some(channel), Request::Replay(replay), name)?;
             }
             Operation::MoveHome => self.move_home(b, at)?,
-            Operation::ChangeJobs(action) => self.change_jobs(b, at, channel, action, draw)?,
+            Operation::ChangeJobs(action) => {
+                self.begin_job_command(b, at, (channel, action), draw)?
+            }
             Operation::ChangePolicy => self.change_policy(b, at),
             Operation::Empty => {
                 self.note_effect(b, scope, Effect::Drop);
@@ -199,69 +196,18 @@ impl World<'_> {
         if letters.is_empty() {
             return;
         }
-        let is_returned = self.on_topic(b, at.node, at.topic, |machine, topic| {
+        let count = letters.len() as u64;
+        let next_id = self.on_topic(b, at.node, at.topic, |machine, topic| {
             let executor = Executor::new(machine);
             let in_chapter = machine.replica_target(&names::topic(at.topic)).factor > 1;
-            matches!(executor.return_letters(topic, &name, letters, in_chapter), Ok(Some(_)))
+            let returned = executor.return_letters(topic, &name, letters, in_chapter);
+            matches!(returned, Ok(Some(_))).then(|| machine.ids().high_water())
         });
-        if let Some(workers) = b.workers.as_mut().filter(|_| is_returned == Some(true)) {
-            workers.returned(channel, self.now);
+        if let Some((workers, next_id)) = b.workers.as_mut().zip(next_id.flatten()) {
+            let ids = (1..=count).rev().map(|before| next_id - before * IdSource::STEP);
+            workers.returned(channel, ids, self.now);
             self.record_broker(at.node, "dead-return", channel.into());
         }
-    }
-
-    /// `grapevine retry` or `grapevine cancel`, at each node that takes requests.
-    fn change_jobs(
-        &mut self,
-        b: &mut Brokers,
-        at: LocalTopic,
-        channel: u32,
-        action: JobAction,
-        draw: Draw,
-    ) -> Result {
-        let name = names::channel(channel);
-        let customer = draw.pick(6, CUSTOMERS) as u64;
-        for node in Vec::from_iter((0..self.nodes.len()).filter(|it| self.takes_requests(b, *it))) {
-            let is_meant =
-                move |body: &[u8]| number(body).is_some_and(|it| it % CUSTOMERS as u64 == customer);
-            let filter = JobFilter::new(BTreeSet::new(), Some(Box::new(is_meant)));
-            let mut change = JobChange::new(name.clone(), action, filter, false);
-            let before = self.on_topic(b, node, at.topic, |machine, topic| {
-                Executor::new(machine).change(topic, |core, now, wakes| {
-                    let limits =
-                        PeekLimits { messages_max: usize::MAX, body_bytes_max: usize::MAX };
-                    let peek = |state| core.peek(&name, state, limits, now).ok().flatten();
-                    let before = [MessageState::Waiting, MessageState::Deferred].map(peek);
-                    while !change.is_over() && change.step(core, now, wakes).is_ok() {}
-                    Vec::from_iter(before.into_iter().flatten().flatten())
-                })
-            });
-            self.record_broker(node, action.name(), channel.into());
-
-            let topic = names::topic(at.topic);
-            let is_complete = self.on_machine(b, node, |machine| {
-                let mut replicator = machine.replicator();
-                replicator.confirm_progress(machine.now().mono, &topic);
-                replicator.primaries_of(&topic).is_some() && !change.has_met_export()
-            });
-            let Some(workers) = &mut b.workers else { break };
-            let changed = change.listed().iter().filter(|(it, _)| *it != MessageState::InFlight);
-            let changed = BTreeSet::from_iter(changed.map(|(_, seen)| seen.id));
-            for seen in before.into_iter().flatten().filter(|it| changed.contains(&it.id)) {
-                let Some(job) = number(&seen.body).zip(Some(channel)) else { continue };
-                match action {
-                    JobAction::Retry => workers.retried(job, seen.id, self.now),
-                    JobAction::Cancel => {
-                        workers.cancelled(job, seen.id, is_complete == Some(true), self.now);
-                        b.home_ledger.finished(job.0, channel);
-                        b.replica_ledger.finished(node, job.0, channel);
-                        b.observer.finished(job.0, channel, self.now);
-                    }
-                }
-            }
-            self.run_replicator(b, node)?;
-        }
-        Ok(())
     }
 
     /// `grapevine peek` and `grapevine dead make`, for a job that is deferred or running.

@@ -1,0 +1,105 @@
+//! The rules W11 and W12, about cancellations and retries.
+
+use super::WorkerLedger;
+use crate::oracle::Rule;
+use crate::outcome::Violation;
+
+pub(super) const STAYS_CANCELLED: Rule = Rule::new("W11", "stays-cancelled");
+const RETRIED_ONCE: Rule = Rule::new("W12", "retried-once");
+
+/// A job that a node has retried or cancelled.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ChangedJob {
+    number: u64,
+    channel: u32,
+    id: u64,
+    attempts: u16,
+    node: usize,
+    at: u64,
+}
+
+impl ChangedJob {
+    pub(crate) const fn new(
+        (number, channel): (u64, u32),
+        (id, attempts): (u64, u16),
+        node: usize,
+        at: u64,
+    ) -> Self {
+        Self { number, channel, id, attempts, node, at }
+    }
+
+    pub(crate) const fn number(self) -> u64 {
+        self.number
+    }
+
+    pub(crate) const fn id(self) -> u64 {
+        self.id
+    }
+
+    pub(crate) const fn node(self) -> usize {
+        self.node
+    }
+
+    fn broken(self, rule: Rule, what: &str) -> Result<(), Violation> {
+        Err(rule
+            .broken(self.node, format!("channel=c{} message={} {what}", self.channel, self.number)))
+    }
+}
+
+impl WorkerLedger {
+    /// W12: notes that a node has ended the wait after a failure. `earlier` has what the same
+    /// command has retried so far.
+    pub(crate) fn retried(
+        &mut self,
+        retried: ChangedJob,
+        earlier: &[ChangedJob],
+    ) -> Result<(), Violation> {
+        let Some(job) = self.jobs.get_mut(&(retried.number, retried.channel)) else {
+            return Ok(());
+        };
+        job.events.push(retried.at);
+        if let Some(requeue) = job.histories.get_mut(&retried.id).and_then(|it| it.requeue.as_mut())
+        {
+            requeue.due = 0;
+        }
+
+        // A drain copies the messages without replicas, and a repeat takes the copies for new ones.
+        let is_repeat = |it: &ChangedJob| {
+            (it.number, it.id, it.node) == (retried.number, retried.id, retried.node)
+                && it.attempts < retried.attempts
+        };
+        if earlier.iter().any(is_repeat) && !job.is_touched_by(&self.faults) {
+            return retried.broken(RETRIED_ONCE, &format!("attempts={}", retried.attempts));
+        }
+        Ok(())
+    }
+
+    /// Notes that a node has cancelled a job. It may still run until that is confirmed.
+    pub(crate) fn cancelled(&mut self, cancelled: ChangedJob) {
+        let job = self.jobs.entry((cancelled.number, cancelled.channel)).or_default();
+        job.has_ended = true;
+        job.events.push(cancelled.at);
+    }
+
+    /// W11: notes that the operator was told that a cancelled job is not going to run.
+    pub(crate) fn confirmed(&mut self, cancelled: ChangedJob, now: u64) -> Result<(), Violation> {
+        let ChangedJob { number, channel, id, node, at, .. } = cancelled;
+        let published = self.messages[&number];
+        let job = self.jobs.entry((number, channel)).or_default();
+        // The other side of a partition may have its own primary for this job.
+        if job.events.iter().chain([&now]).any(|at| self.faults.is_partitioned(*at)) {
+            return Ok(());
+        }
+
+        let history = job.histories.entry(id).or_default();
+        history.is_cancelled = true;
+        let began_at = history.last.began_at;
+        let has_run_elsewhere = history.is_finished && self.faults.has_stood_still(node, began_at);
+        let is_replayed =
+            self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
+        if (began_at > at || has_run_elsewhere) && !is_replayed {
+            return cancelled.broken(STAYS_CANCELLED, "has-run=true");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! The rules W9 and W10, about the limits of channels.
+
+use std::time::Duration;
+
+use grapevine_broker::{Dropped, Rules, Seen};
+
+use super::WorkerLedger;
+use crate::broker::process::Delivered;
+use crate::broker::requests::SKEW_NS_MAX;
+use crate::oracle::Rule;
+use crate::outcome::Violation;
+use crate::world::nanos;
+
+const LIMITS_HOLD: Rule = Rule::new("W9", "limits-hold");
+const ONLY_WHEN_FULL: Rule = Rule::new("W10", "only-when-full");
+
+/// What a record adds to its body: the header, and at most a key and a dedup id more.
+const HEADER_BYTES: u64 = 40;
+const KEYS_BYTES_MAX: u64 = 24;
+
+/// A number of messages and their bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Size {
+    messages: u64,
+    bytes: u64,
+}
+
+impl Size {
+    const fn with(self, bytes: u64) -> Self {
+        Self { messages: self.messages + 1, bytes: self.bytes + bytes }
+    }
+
+    fn exceeds(self, rules: &Rules) -> bool {
+        rules.max_messages.is_some_and(|max| self.messages > max)
+            || rules.max_bytes.is_some_and(|max| self.bytes > max)
+    }
+}
+
+/// The waiting messages of one channel at one node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QueueSample {
+    channel: u32,
+    /// Those that surely count towards its limits.
+    least: Size,
+    /// Those that may. After a crash, a node does not know of the last deliveries.
+    most: Size,
+    dropped: Dropped,
+}
+
+/// A publish of one message at a node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Publishing {
+    node: usize,
+    bytes: u64,
+}
+
+impl Publishing {
+    pub(crate) const fn new(node: usize, bytes: u64) -> Self {
+        Self { node, bytes }
+    }
+}
+
+impl WorkerLedger {
+    /// Whether all nodes have the same limit on the size of their channels.
+    pub(crate) fn checks_sizes(&self) -> bool {
+        matches!(&self.policies[..], [rules] if rules.max_messages.or(rules.max_bytes).is_some())
+    }
+
+    /// Measures a channel by its `waiting` messages, each with its number.
+    pub(crate) fn sample(
+        &self,
+        channel: u32,
+        waiting: impl Iterator<Item = (u64, Seen)>,
+        dropped: Dropped,
+    ) -> QueueSample {
+        let mut sample =
+            QueueSample { channel, least: Size::default(), most: Size::default(), dropped };
+        for (number, seen) in waiting.filter(|(_, seen)| seen.attempts == 0) {
+            sample.most = sample.most.with(seen.bytes + HEADER_BYTES + KEYS_BYTES_MAX);
+            if self.is_new(number, channel) {
+                sample.least = sample.least.with(seen.bytes + HEADER_BYTES);
+            }
+        }
+        sample
+    }
+
+    /// Whether limits must apply to a job: it has never left its channel, and had no delay.
+    fn is_new(&self, number: u64, channel: u32) -> bool {
+        let Some(published) = self.messages.get(&number) else { return false };
+        // A move may turn a message that has waited behind its key into a compacted one.
+        let may_be_read_ahead = self.policies.iter().any(|rules| rules.in_order.is_some());
+        published.delay == Duration::ZERO
+            && !may_be_read_ahead
+            && !self.pulled.contains(&(number, channel))
+            && self.jobs.get(&(number, channel)).is_none_or(|job| job.returned_at.is_none())
+            && !self.requests.may_replay(channel, published.last_stored_at, published.sent_at)
+    }
+
+    /// Whether a seek may have put a channel before delayed publishes. Those count as waiting until
+    /// it has read them.
+    fn counts_delayed(&self, channel: &QueueSample) -> bool {
+        self.messages
+            .values()
+            .filter(|it| it.delay > Duration::ZERO)
+            .any(|it| self.requests.may_replay(channel.channel, it.last_stored_at, it.sent_at))
+    }
+
+    /// W9: checks the age of a message that `node` hands to a connection.
+    pub(crate) fn pulled(
+        &mut self,
+        node: usize,
+        channel: u32,
+        message: Delivered,
+        now: u64,
+    ) -> Result<(), Violation> {
+        let number = message.number;
+        let is_new = self.is_new(number, channel);
+        self.pulled.insert((number, channel));
+        let ttls = Option::<Vec<_>>::from_iter(self.policies.iter().map(|rules| rules.message_ttl));
+        let Some(ttl) = ttls.and_then(|all| all.into_iter().max()).filter(|_| is_new) else {
+            return Ok(());
+        };
+        let age = now.saturating_sub(self.messages[&number].last_stored_at);
+        if age <= nanos(ttl) + SKEW_NS_MAX {
+            return Ok(());
+        }
+        let what = format!("channel=c{channel} message={number} age={}ms", age / 1_000_000);
+        Err(LIMITS_HOLD.broken(node, what))
+    }
+
+    /// W10: checks that some channel had no space for a publish that was refused.
+    pub(crate) fn was_full(
+        &self,
+        publish: Publishing,
+        channels: &[QueueSample],
+    ) -> Result<(), Violation> {
+        let is_full = |it: &QueueSample| {
+            it.most.with(publish.bytes).exceeds(&self.policies[0]) || self.counts_delayed(it)
+        };
+        if channels.iter().any(is_full) {
+            return Ok(());
+        }
+        let sizes = Vec::from_iter(channels.iter().map(|it| (it.most.messages, it.most.bytes)));
+        Err(ONLY_WHEN_FULL.broken(publish.node, format!("refused-at={sizes:?}")))
+    }
+
+    /// W9 and W10: checks what a stored publish has done to a channel.
+    pub(crate) fn stored(
+        &self,
+        publish: Publishing,
+        before: &QueueSample,
+        after: &QueueSample,
+    ) -> Result<(), Violation> {
+        let rules = &self.policies[0];
+        let broken = |rule: Rule, size: Size| {
+            let Size { messages, bytes } = size;
+            let what = format!("channel=c{} messages={messages} bytes={bytes}", after.channel);
+            Err(rule.broken(publish.node, what))
+        };
+        // Messages of other nodes may have put it over its limit, but no publish may add to that.
+        if after.least.exceeds(rules) && after.least.messages > before.most.messages {
+            return broken(LIMITS_HOLD, after.least);
+        }
+
+        // The last message that was dropped must not have fitted. All have about the same size.
+        let has_dropped = after.dropped.overflow > before.dropped.overflow;
+        let has_expired = after.dropped.expired > before.dropped.expired;
+        let size = if has_expired { before.most } else { after.most };
+        let is_full = size.with(publish.bytes + KEYS_BYTES_MAX).exceeds(rules);
+        if has_dropped && !is_full && !self.counts_delayed(after) {
+            return broken(ONLY_WHEN_FULL, size);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! Looks at the queues before and after a publish, for the rules W9 and W10.
+
+use grapevine_broker::{MessageState, PeekLimits, PublishError};
+
+use crate::broker::policies::number;
+use crate::broker::workers::{Publishing, QueueSample};
+use crate::broker::{Brokers, LocalTopic, names};
+use crate::world::World;
+use crate::world::broker::Result;
+
+impl World<'_> {
+    /// What waits in each channel of a topic at a node. Empty, unless those rules apply.
+    pub(in crate::world::broker) fn sample_queues(
+        &self,
+        b: &Brokers,
+        at: LocalTopic,
+    ) -> Vec<QueueSample> {
+        let workers = b.workers.as_ref().filter(|it| it.checks_sizes());
+        let topic = b.hosts[at.node].process.as_ref().and_then(|it| it.topic(at.topic));
+        let Some((workers, topic)) = workers.zip(topic) else { return Vec::new() };
+        let mut core = topic.lock();
+        let stats = core.limit_stats();
+        let limits = PeekLimits { messages_max: usize::MAX, body_bytes_max: usize::MAX };
+
+        let mut samples = Vec::new();
+        for (name, dropped) in stats.channels {
+            let Some(channel) = names::channel_number(&name) else { continue };
+            // A peek reads the records, so it does not share the counters that limits use.
+            let waiting = core.peek(&name, MessageState::Waiting, limits, self.broker_now(at.node));
+            let waiting = waiting.ok().flatten().unwrap_or_default().into_iter();
+            let waiting = waiting.filter_map(|seen| Some((number(&seen.body)?, seen)));
+            samples.push(workers.sample(channel, waiting, dropped));
+        }
+        samples
+    }
+
+    /// Checks what a publish of so many `bytes` has done to the queues that were sampled `before`.
+    pub(in crate::world::broker) fn check_publish_limits(
+        &self,
+        b: &Brokers,
+        at: LocalTopic,
+        (before, bytes): (&[QueueSample], usize),
+        error: Option<&PublishError>,
+    ) -> Result {
+        let Some(workers) = b.workers.as_ref().filter(|_| !before.is_empty()) else {
+            return Ok(());
+        };
+        let publishing = Publishing::new(at.node, bytes as u64);
+        match error {
+            Some(PublishError::Full(queue)) if queue.starts_with("channel") => {
+                workers.was_full(publishing, before)
+            }
+            Some(_) => Ok(()),
+            None => {
+                let after = self.sample_queues(b, at);
+                before
+                    .iter()
+                    .zip(&after)
+                    .try_for_each(|(before, after)| workers.stored(publishing, before, after))
+            }
+        }
+    }
+}

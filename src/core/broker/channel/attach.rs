@@ -1,0 +1,209 @@
+//! Lets a channel go on in a log where it has stopped: at a start, a handover or a failover.
+//!
+//! The replicas know what is finished and what has run. The journal may know more, if this node has
+//! delivered the log before. Each message that has run becomes pending, and the cursor goes to the
+//! first new record. All others stay unread, so limits apply to them as before the move.
+
+use grapevine_storage::{Attempt, Disk, Log, LogId, Position, PriorAttempts, Ranges, SavedMessage};
+
+use super::saved::CHECKED_MAX;
+use super::{Channel, CompactedId};
+use crate::clock::Now;
+use crate::cursor::ChannelCursor;
+use crate::in_flight::{PendingMessage, Turn};
+use crate::job::Job;
+use crate::progress::Progress;
+use crate::topic::failover::InactiveCursor;
+use crate::topic::recovery::is_in;
+use crate::topic_log::DeferredPublish;
+
+/// A log that a channel resumes reading after a start or a failover.
+pub(crate) struct RestoredLog<'a, D: Disk> {
+    pub(crate) id: LogId,
+    pub(crate) records: &'a Log<D>,
+    /// Deferred publishes that the channel's saved state may lack.
+    pub(crate) deferred: &'a [DeferredPublish],
+}
+
+/// A message that is about to become pending.
+struct Unfinished {
+    saved: SavedMessage,
+    has_run: bool,
+}
+
+impl Channel {
+    /// Resumes reading a log. `cursor` has the end of the log, and `journal` what this node has
+    /// saved. Returns the jobs whose records are missing or damaged for now.
+    pub(crate) fn attach<D: Disk>(
+        &mut self,
+        log: RestoredLog<'_, D>,
+        mut cursor: ChannelCursor,
+        journal: InactiveCursor,
+        progress: Progress,
+        now: Now,
+    ) -> PriorAttempts {
+        let RestoredLog { id, records: log, deferred } = log;
+        let InactiveCursor { cursor: saved, pending } = journal;
+        let Progress { finished, mut jobs, mut records, positions } = progress;
+        debug_assert!(self.cursors.get(id).is_none() || id == LogId::OWN, "a log is attached once");
+
+        // After a power failure a chapter may be shorter. The other replicas send the rest.
+        let end = cursor.end;
+        cursor.next = saved.next.max(log.start()).min(end);
+        cursor.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= end).collect();
+        // The journal knows of finished records that the replicas may not have heard of.
+        records.retain(|it| {
+            let is_known_delayed = it.deliver_at != 0 && it.position < saved.known_end;
+            cursor.will_read(it.position.seq) && !is_known_delayed
+        });
+        let mut passed = Ranges::from_iter(records.iter().map(|it| seqs_of(it.position)));
+        passed.union(&finished);
+        cursor.resume(&finished, &passed, positions);
+        self.is_dirty |= cursor.next != saved.next;
+        self.has_grown |= saved.known_end != end;
+
+        // `elsewhere` counts the deferred publishes that are finished. Without it, only the journal
+        // knows how many of them the cursor is going to pass.
+        let counts_anew = !passed.is_empty();
+        cursor.deferred_ahead = if counts_anew { 0 } else { saved.deferred_ahead };
+        let mut unfinished = log.skipped();
+        for mut message in self.merged(pending, records) {
+            let seq = message.saved.position.seq;
+            unfinished.insert(seq, seq + 1);
+            if !is_in(log, &message.saved) || finished.contains(seq) {
+                self.is_dirty = true;
+                continue;
+            }
+            if seq >= cursor.next.seq {
+                cursor.deferred_ahead += u64::from(counts_anew);
+                // The cursor skips the delayed publishes that it knows. Any other pending record
+                // ahead of it would be delivered twice.
+                let SavedMessage { attempts, deliver_at, .. } = message.saved;
+                let is_known_delayed =
+                    attempts == 0 && deliver_at != 0 && seq < saved.known_end.seq;
+                if !is_known_delayed {
+                    cursor.kept.insert(seq, seq + 1);
+                }
+            }
+            if let Some(attempt) = jobs.remove(&seq) {
+                sometimes!("failed_job_attached");
+                message.add_attempt(attempt, now);
+            }
+            self.take_in(&message, now);
+        }
+
+        let from = saved.known_end.max(cursor.deferred_from);
+        let lacking = deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq);
+        self.add_lacking_deferred(&mut cursor, lacking, &mut unfinished, now);
+
+        // The journal may know of more finished messages than the chapter's saved state. Without
+        // this report, the next primary would repeat all of them behind an unfinished one.
+        let behind = Ranges::from_iter([(log.start().seq, cursor.next.seq)]);
+        for (from, until) in behind.without(&unfinished).without(&finished).iter() {
+            self.report_finished(id, from, until);
+        }
+        jobs.retain(|&seq, _| seq >= cursor.next.seq || unfinished.contains(seq));
+        jobs.retain(|&seq, _| !finished.contains(seq));
+        debug_assert!(cursor.next <= cursor.end, "a cursor is within its log");
+        self.cursors.put(id, cursor);
+        if cfg!(debug_assertions) && self.pending.len() <= CHECKED_MAX {
+            self.assert_one_place();
+        }
+        jobs
+    }
+
+    /// The messages of the journal and of the log, each once, in the order of the log.
+    fn merged(&self, journal: Vec<SavedMessage>, records: Vec<SavedMessage>) -> Vec<Unfinished> {
+        let of_journal = journal.into_iter().map(|saved| self.of_journal(saved));
+        let of_log = records.into_iter().map(|saved| Unfinished { saved, has_run: false });
+        let mut all = Vec::from_iter(of_journal.chain(of_log));
+        all.sort_by_key(|it| (it.saved.position, std::cmp::Reverse(it.saved.attempts)));
+        all.dedup_by_key(|it| it.saved.position);
+        all
+    }
+
+    fn of_journal(&self, saved: SavedMessage) -> Unfinished {
+        // An interrupted last attempt does not count, so a job may have none. Only `in_order` makes
+        // other messages pending that have no delay.
+        let was_interrupted = saved.deliver_at == 0 && !self.is_ordered();
+        Unfinished { saved, has_run: saved.attempts > 0 || was_interrupted }
+    }
+
+    /// Makes the deferred publishes pending that are not among the `unfinished` records yet.
+    fn add_lacking_deferred<'a>(
+        &mut self,
+        cursor: &mut ChannelCursor,
+        publishes: impl Iterator<Item = &'a DeferredPublish>,
+        unfinished: &mut Ranges,
+        now: Now,
+    ) {
+        let mut added = Ranges::new();
+        for publish in publishes {
+            let PendingMessage { log_id, position, .. } = publish.pending;
+            let id = CompactedId::new(log_id, publish.pending.stamp());
+            let is_compacted = !log_id.is_chapter() && self.compacted_ids.contains(&id);
+            if !is_compacted && !unfinished.contains(position.seq) {
+                added.insert(position.seq, position.seq + 1);
+                self.defer_publish(cursor, publish, now);
+            }
+        }
+        unfinished.union(&added);
+    }
+
+    /// Gives its job to a record that has arrived, or was repaired, since its log was attached.
+    pub(crate) fn attach_job(
+        &mut self,
+        record: &PendingMessage,
+        is_deferred: bool,
+        attempt: Attempt,
+        now: Now,
+    ) {
+        let PendingMessage { log_id, position, id, timestamp, .. } = *record;
+        let is_taken = match self.pending.find(record) {
+            Some((slot, pending)) => !pending.has_run() && self.pending.take_at(slot).is_some(),
+            None => self.cursors.change(log_id, |it| it.keep(record, is_deferred)) == Some(true),
+        };
+        if !is_taken {
+            return; // it is finished, or has run here meanwhile
+        }
+
+        let saved = SavedMessage { log_id, position, id, attempts: 0, timestamp, deliver_at: 0 };
+        let mut message = Unfinished { saved, has_run: false };
+        message.add_attempt(attempt, now);
+        self.take_in(&message, now);
+        self.is_dirty = true;
+    }
+
+    /// Makes a message of the journal pending again.
+    pub(super) fn take_in_saved(&mut self, saved: SavedMessage, now: Now) {
+        self.take_in(&self.of_journal(saved), now);
+    }
+
+    fn take_in(&mut self, Unfinished { saved, has_run }: &Unfinished, now: Now) {
+        let job = has_run.then_some(Job::with_attempts(saved.attempts));
+        let pending = PendingMessage { job, ..PendingMessage::saved(saved) };
+        if saved.deliver_at == 0 {
+            return self.pending.add_ready(pending);
+        }
+        // Later messages of its key may pass a delayed publish, but not a job that has failed.
+        let turn = if *has_run { Turn::Has } else { Turn::Waits };
+        self.defer(PendingMessage { turn, ..pending }, now.due(saved.deliver_at, saved.timestamp));
+    }
+}
+
+impl Unfinished {
+    /// Takes what the replicas know about this message, unless the journal has a later attempt.
+    fn add_attempt(&mut self, attempt: Attempt, now: Now) {
+        let own = Attempt { attempts: self.saved.attempts, due: self.saved.deliver_at };
+        self.has_run = true;
+        if attempt.is_after(Some(&own)) {
+            self.saved.attempts = attempt.attempts;
+            // The end of a delay is not reported to other nodes.
+            self.saved.deliver_at = if attempt.due > now.wall { attempt.due } else { 0 };
+        }
+    }
+}
+
+const fn seqs_of(position: Position) -> (u64, u64) {
+    (position.seq, position.seq + 1)
+}

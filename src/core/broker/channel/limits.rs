@@ -1,0 +1,152 @@
+//! Drops the unread messages of a channel that are beyond its limits, or too old.
+
+use std::io;
+use std::ops::ControlFlow;
+
+use grapevine_storage::{Disk, Log, LogId, Record};
+
+use super::Channel;
+use crate::Rules;
+use crate::clock::{ClockSteps, Now};
+use crate::cursor::ChannelCursor;
+use crate::in_flight::PendingMessage;
+use crate::limits::{Cut, Head, Waiting};
+use crate::topic_log::TopicLogs;
+
+impl Channel {
+    /// Finds out how many bytes are waiting, if those and the `new` ones may be over `max_bytes`.
+    /// Returns `false` if that needs more than `bytes_left`.
+    pub(crate) fn measure_if_over<D: Disk>(
+        &mut self,
+        new: Waiting,
+        logs: &mut TopicLogs<D>,
+        bytes_left: &mut usize,
+    ) -> io::Result<bool> {
+        let Some(bytes_max) = self.rules.max_bytes else { return Ok(true) };
+        while self.limited().and(new).bytes() > bytes_max {
+            let is_unmeasured = |id: &LogId| {
+                logs.get(*id).is_some()
+                    && self.cursors.get(*id).is_some_and(|it| it.has_unmeasured())
+            };
+            let Some(id) = self.cursors.with_unread().find(is_unmeasured) else { break };
+            let Some(log) = logs.get_mut(id).filter(|_| *bytes_left > 0) else { return Ok(false) };
+            sometimes!("queue_measured");
+            self.cursors.change(id, |it| it.measure(&mut log.records, bytes_left)).transpose()?;
+        }
+        Ok(true)
+    }
+
+    /// Drops unread messages that are beyond the limits of `rules`, or too old.
+    pub(crate) fn drop_excess<D: Disk>(
+        &mut self,
+        rules: Rules,
+        logs: &mut TopicLogs<D>,
+        now: Now,
+        steps: &ClockSteps,
+        bytes_left: &mut usize,
+    ) -> io::Result<()> {
+        // Limits drop from the oldest log first, but any log may have messages that are too old.
+        let mut newer = self.limited();
+        for id in Vec::from_iter(self.cursors.with_unread()) {
+            let Some(log) = logs.get_mut(id) else { continue };
+            let Some(mut cursor) = self.cursors.take(id) else { continue };
+            let cut = Cut::new(rules, newer, now, steps);
+            newer = newer.without(cursor.unread());
+            let dropped = self.drop_from(id, &mut log.records, &mut cursor, cut, bytes_left);
+            let keeps_some = cursor.has_unread();
+            self.cursors.put(id, cursor);
+            dropped?;
+            if keeps_some && rules.message_ttl.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// As [`drop_excess`](Self::drop_excess), for logs whose messages interleave: it goes by their
+    /// ids. It does nothing while the channel is within the limits.
+    pub(crate) fn drop_merged<D: Disk>(
+        &mut self,
+        rules: Rules,
+        logs: &mut TopicLogs<D>,
+        now: Now,
+        steps: &ClockSteps,
+        bytes_left: &mut usize,
+    ) -> io::Result<()> {
+        while self.limited().overflows(&rules)
+            && let Some((id, until_id)) = self.oldest_unread(logs)
+            && let Some(log) = logs.get_mut(id)
+            && let Some(mut cursor) = self.cursors.take(id)
+        {
+            let from = cursor.next;
+            let waiting = cursor.unread().and(self.limited());
+            let cut = Cut::new(rules, waiting, now, steps).until(until_id);
+            let dropped = self.drop_from(id, &mut log.records, &mut cursor, cut, bytes_left);
+            let has_moved = cursor.next != from;
+            self.cursors.put(id, cursor);
+            dropped?;
+            if !has_moved {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the messages of one log that `cut` selects.
+    fn drop_from<D: Disk>(
+        &mut self,
+        id: LogId,
+        log: &mut Log<D>,
+        cursor: &mut ChannelCursor,
+        mut cut: Cut<'_>,
+        bytes_left: &mut usize,
+    ) -> io::Result<()> {
+        let before = cursor.next;
+        let first_new = cursor.first_new();
+        let has_replay = before < first_new;
+        if !cut.is_too_long() && (has_replay || !cut.may_expire(before, cursor.oldest)) {
+            return Ok(());
+        }
+        let mut is_over = false;
+        while *bytes_left > 0 && !is_over {
+            let until = cursor.take_jumps();
+            let from = cursor.next;
+            let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
+                cut.subtract(cursor.first_new(), record.position);
+                let is_replayed = record.position < first_new;
+                is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
+                if is_over {
+                    cursor.oldest = Some(Head::new(cursor.next.seq, &record));
+                    return ControlFlow::Break(());
+                }
+                *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
+                cursor.next = record.next;
+                // Deferred messages stay in the channel.
+                if self.skips(id, cursor, &record, cut.now) {
+                    return ControlFlow::Continue(());
+                }
+                if record.deliver_at != 0 {
+                    // This deferred message is due, and the channel finds it only now. Even in a
+                    // replay it may be unfinished, such as a dead letter that was returned.
+                    let due = cut.now.due(record.deliver_at, record.timestamp);
+                    if !is_replayed {
+                        cut.subtract(record.position, record.next);
+                    }
+                    self.defer(PendingMessage::new(id, &record), due);
+                } else {
+                    self.pending.updates.finish(id, record.position.seq, record.next.seq);
+                    if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
+                }
+                ControlFlow::Continue(())
+            })?;
+            if !is_over {
+                // This skips damaged records too.
+                cursor.next = cursor.next.max(after);
+                is_over = cursor.next == from;
+            }
+        }
+        self.is_dirty |= cursor.next != before;
+        self.counters.dropped.add(cut.dropped);
+        Ok(())
+    }
+}

@@ -1,0 +1,198 @@
+//! Cases with jobs that have run or were cancelled: at their node, after its restart, and at the
+//! next primary.
+
+use grapevine_storage::SavedCursor;
+
+use super::*;
+use crate::edge_tests::{channel, drain};
+use crate::{JobAction, JobChange, JobFilter, Moving, PublishError};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn node_with(rules: Rules, has_replicas: bool) -> Node {
+    let topic = Pattern::new("*").unwrap();
+    let policy = Policy { topic, channel: None, rules, fields: Default::default() };
+    let node = Node::new(has_replicas, &Arc::new(Policies::new(vec![policy])));
+    channel(&mut node.lock(), "c");
+    node
+}
+
+fn publish(node: &mut Node, body: &str, count: usize, deliver_at: i64) -> bool {
+    let mut batch = Batch::new();
+    for _ in 0..count {
+        batch.push(body.as_bytes(), deliver_at);
+    }
+    node.publish(&mut batch, NOW)
+}
+
+fn with_body(start: &'static str) -> JobFilter {
+    JobFilter::new(BTreeSet::new(), Some(Box::new(|body| body.starts_with(start.as_bytes()))))
+}
+
+/// Returns the finished change, and the number of its steps.
+fn cancel(node: &Node, filter: JobFilter) -> (JobChange, usize) {
+    let mut change =
+        JobChange::new(ChannelName::new("c").unwrap(), JobAction::Cancel, filter, false);
+    let mut steps = 0;
+    while !change.is_over() {
+        change.step(&mut node.lock(), NOW, &mut Wakes::default()).unwrap();
+        steps += 1;
+    }
+    node.topic.touch();
+    (change, steps)
+}
+
+/// Delivers one job, and returns its id.
+fn begin_job(node: &Node) -> u64 {
+    let mut topic = node.lock();
+    consumer(&mut topic, "c", BY, 1);
+    let mut ids = Vec::new();
+    let limits = PullLimits { messages_max: 1, bytes_max: 1 << 20 };
+    topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut |it| ids.push(it.id)).unwrap();
+    ids[0]
+}
+
+fn rest_at(node: &Node, now: Now) -> Vec<String> {
+    let mut topic = node.lock();
+    consumer(&mut topic, "c", BY, 10);
+    topic.expire(now, &mut Wakes::default());
+    drain(&mut topic, "c", now)
+}
+
+fn with_ttl() -> Rules {
+    Rules { message_ttl: Some(MINUTE), ..Rules::default() }
+}
+
+#[test]
+fn the_jobs_before_a_cancelled_one_still_expire_at_the_next_primary() {
+    let mut node = node_with(with_ttl(), true);
+    publish(&mut node, "job", 20, 0);
+    publish(&mut node, "unwanted", 1, 0);
+    assert_eq!(cancel(&node, with_body("unwanted")).0.changed(), 1);
+    assert_eq!(rest_at(&node.successor(NOW), NOW).len(), 20);
+    assert_eq!(rest_at(&node.successor(NOW), later(NOW, 2 * MINUTE)), [""; 0]);
+}
+
+#[test]
+fn a_job_whose_only_attempt_was_interrupted_does_not_expire_at_the_next_primary() {
+    let interruptions: [fn(&Node); 2] = [
+        |node| node.lock().lease_in_flight(Moving::All, NOW, &mut Wakes::default()),
+        // Its node crashes after the job has run for a while.
+        |node| node.lock().expire(later(NOW, 2 * SECOND), &mut Wakes::default()),
+    ];
+    for interrupt in interruptions {
+        let mut node = node_with(Rules { max_attempts: Some(1), ..with_ttl() }, true);
+        publish(&mut node, "has run", 1, 0);
+        publish(&mut node, "is new", 1, 0);
+        begin_job(&node);
+        interrupt(&node);
+        assert_eq!(rest_at(&node.successor(NOW), later(NOW, 30 * MINUTE)), ["has run"]);
+    }
+}
+
+/// Runs `check` after the jobs `flood` were cancelled or deferred: at once, after a restart, and at
+/// the next primary. Ten small jobs wait before them, and the channel has space for 5,000 bytes.
+fn beside_a_flood(overflow: Overflow, check: impl Fn(&mut Node)) {
+    let rules = Rules { max_bytes: Some(5_000), overflow: Some(overflow), ..Rules::default() };
+    let flood = format!("flood{}", "x".repeat(95));
+    for (has_replicas, is_deferred) in [(false, false), (false, true), (true, false), (true, true)]
+    {
+        for moves in 0..2 + usize::from(has_replicas) {
+            let mut node = node_with(rules, has_replicas);
+            publish(&mut node, "good", 10, 0);
+            let due = if is_deferred { later(NOW, 10 * MINUTE).wall } else { 0 };
+            assert!(publish(&mut node, &flood, 30, due));
+            if !is_deferred {
+                assert_eq!(cancel(&node, with_body("flood")).0.changed(), 30);
+            }
+            match moves {
+                0 => {}
+                1 => node.restart(NOW),
+                _ => node = node.successor(NOW),
+            }
+            check(&mut node);
+        }
+    }
+}
+
+#[test]
+fn cancelled_and_deferred_jobs_push_no_other_job_out() {
+    beside_a_flood(Overflow::DropOldest, |node| {
+        // With their headers, 103 of these fit beside the ten, and each further one replaces one.
+        publish(node, "next", 105, 0);
+        let rest = rest_at(node, NOW);
+        assert_eq!((rest.iter().filter(|it| *it == "good").count(), rest.len()), (8, 113));
+    });
+}
+
+#[test]
+fn cancelled_and_deferred_jobs_keep_no_other_job_out() {
+    beside_a_flood(Overflow::Reject, |node| {
+        assert!(publish(node, "next", 103, 0));
+        let mut batch = Batch::new();
+        batch.push(b"next", 0);
+        assert!(matches!(node.lock().accept(&mut batch, NOW), Err(PublishError::Full(_))));
+    });
+}
+
+#[test]
+fn a_checkpoint_after_a_large_cancellation_has_only_the_new_jumps() {
+    let mut node = node_with(Rules::default(), false);
+    for body in ["first", "good", "second", "good"].repeat(1_500) {
+        publish(&mut node, body, 1, 0);
+    }
+    cancel(&node, with_body("first"));
+    assert!(node.topic.save(NOW, &Owner));
+    cancel(&node, with_body("second"));
+    assert!(node.topic.save(NOW, &Owner));
+    assert_eq!(rest_at(&node.after_crash(NOW), NOW), ["good"; 3_000]);
+
+    begin_job(&node);
+    let frame = node.lock().checkpoint(NOW, false).frame.unwrap();
+    let cursors = frame.channels.iter().flat_map(|(_, it)| it.state.cursors.values());
+    assert_eq!(cursors.map(|it: &SavedCursor| it.jumps.len()).sum::<usize>(), 0);
+}
+
+#[test]
+fn a_job_is_cancelled_by_its_id_in_a_few_steps_wherever_it_waits() {
+    let mut node = node_with(Rules::default(), true);
+    let hay = "x".repeat(1_000);
+    let mut ids = Vec::new();
+    for deliver_at in [0, NOW.wall + 1, later(NOW, MINUTE).wall] {
+        publish(&mut node, &hay, 1_000, deliver_at);
+        publish(&mut node, "pin", 1, deliver_at);
+        ids.push(node.ids.high_water() - crate::IdSource::STEP);
+    }
+    node.lock().expire(later(NOW, SECOND), &mut Wakes::default());
+    let successor = node.successor(NOW);
+    // The next primary must read the log once.
+    cancel(&successor, JobFilter::new(BTreeSet::from([1]), None));
+
+    for node in [node, successor] {
+        for &id in &ids {
+            let (change, steps) = cancel(&node, JobFilter::new(BTreeSet::from([id]), None));
+            assert_eq!((change.changed(), change.search().searched()), (1, 1));
+            assert!(steps <= 3, "{steps}");
+        }
+        assert_eq!(rest_at(&node, later(NOW, 2 * MINUTE)), vec![hay.clone(); 3_000]);
+    }
+}
+
+#[test]
+fn an_id_that_two_jobs_have_cancels_neither() {
+    let node = node_with(Rules::default(), false);
+    for (body, timestamp) in [("ours", NOW.wall), ("theirs", NOW.wall + 1)] {
+        let body = body.as_bytes().into();
+        let letter =
+            grapevine_storage::StoredMessage { id: 7, timestamp, body, ..Default::default() };
+        node.topic
+            .return_to_channel("c", &[letter], None, NOW, &mut Wakes::default(), &Owner)
+            .unwrap();
+    }
+    let (change, _) = cancel(&node, JobFilter::new(BTreeSet::from([7]), None));
+    assert!(change.is_ambiguous() && change.changed() == 0);
+
+    let body = Box::new(|body: &[u8]| body == b"theirs");
+    assert_eq!(cancel(&node, JobFilter::new(BTreeSet::from([7]), Some(body))).0.changed(), 1);
+    assert_eq!(rest_at(&node, NOW), ["ours"]);
+}
