@@ -165,7 +165,8 @@ class Worker {
   async #reject(message, reason) {
     const { topic, channel } = this
     // A reason may have 1,024 bytes, and a character has up to four.
-    const query = new URLSearchParams({ topic, channel, id: message.id, reason: reason.slice(0, 256) })
+    const fields = { topic, channel, id: message.id, timestamp: message.timestamp.toFixed() }
+    const query = new URLSearchParams({ ...fields, reason: reason.slice(0, 256) })
     for (const host of gateways) {
       try {
         return await post(`https://${host}:4156/message/reject?${query}`)

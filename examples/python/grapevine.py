@@ -157,8 +157,9 @@ class Worker:
             log.info("%s is rejected: %s", message.id.decode(), error)
 
     async def _reject(self, message: nsq.Message, reason: str) -> None:
+        fields = {"topic": self.topic, "channel": self.channel, "id": message.id, "timestamp": message.timestamp}
         # A reason may have 1,024 bytes, and a character has up to four.
-        query = urlencode({"topic": self.topic, "channel": self.channel, "id": message.id, "reason": reason[:256]})
+        query = urlencode({**fields, "reason": reason[:256]})
         headers = {"Authorization": f"Bearer {SECRET}"}
         for host in GATEWAYS:
             url = f"https://{host}:4156/message/reject?{query}"

@@ -240,10 +240,11 @@ func (w *worker) reject(message *nsq.Message, reason string) error {
 		reason = reason[:maxReasonBytes]
 	}
 	query := url.Values{
-		"topic":   {w.topic},
-		"channel": {w.channel},
-		"id":      {string(message.ID[:])},
-		"reason":  {strings.ToValidUTF8(reason, "")},
+		"topic":     {w.topic},
+		"channel":   {w.channel},
+		"id":        {string(message.ID[:])},
+		"timestamp": {fmt.Sprint(message.Timestamp)},
+		"reason":    {strings.ToValidUTF8(reason, "")},
 	}
 	for _, address := range w.cluster.gateways("4156") {
 		err := w.post("https://" + address + "/message/reject?" + query.Encode())
