@@ -24,8 +24,8 @@ pub(crate) struct ChannelCursor {
     pub(crate) end: Position,
     /// Ranges above `next` that the channel skips (emptied, dropped when full, or given up).
     pub(crate) jumps: Jumps,
-    /// Jobs that are pending ahead of the cursor, after a seek or a move. It passes their records as
-    /// it passes deferred publishes.
+    /// Jobs that are pending ahead of the cursor, after a seek or a move. It passes their records
+    /// as it passes deferred publishes.
     pub(crate) kept: Ranges,
     /// The records of both kinds at or above `next`, which are not counted as waiting.
     pub(crate) deferred_ahead: u64,

@@ -109,8 +109,8 @@ pub struct SavedChannel {
 /// A channel in a frame.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ChannelEntry {
-    /// Its state. With `left`, it has only the pending messages that are new or have changed, and its
-    /// jumps are added to the earlier ones.
+    /// Its state. With `left`, it has only the pending messages that are new or have changed, and
+    /// its jumps are added to the earlier ones.
     pub state: SavedChannel,
     /// The logs and seqs of messages that are finished or have changed. `None`: `state` is whole.
     pub left: Option<Vec<(LogId, u64)>>,

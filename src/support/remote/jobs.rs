@@ -1,6 +1,7 @@
 //! Retries or cancels jobs at all nodes.
 //!
-//! [`JobRounds`] decides when the request is repeated. This module sends it, and adds up the answers.
+//! [`JobRounds`] decides when the request is repeated. This module sends it, and adds up the
+//! answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

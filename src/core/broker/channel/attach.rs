@@ -78,10 +78,7 @@ impl Channel {
                 cursor.deferred_ahead += u64::from(counts_anew);
                 // The cursor skips the delayed publishes that it knows. Any other pending record
                 // ahead of it would be delivered twice.
-                let SavedMessage { attempts, deliver_at, .. } = message.saved;
-                let is_known_delayed =
-                    attempts == 0 && deliver_at != 0 && seq < saved.known_end.seq;
-                if !is_known_delayed {
+                if !message.is_delayed_publish_before(saved.known_end) {
                     cursor.kept.insert(seq, seq + 1);
                 }
             }
@@ -96,12 +93,8 @@ impl Channel {
         let lacking = deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq);
         self.add_lacking_deferred(&mut cursor, lacking, &mut unfinished, now);
 
-        // The journal may know of more finished messages than the chapter's saved state. Without
-        // this report, the next primary would repeat all of them behind an unfinished one.
         let behind = Ranges::from_iter([(log.start().seq, cursor.next.seq)]);
-        for (from, until) in behind.without(&unfinished).without(&finished).iter() {
-            self.report_finished(id, from, until);
-        }
+        self.report_finished_in_journal(id, &behind.without(&unfinished).without(&finished));
         jobs.retain(|&seq, _| seq >= cursor.next.seq || unfinished.contains(seq));
         jobs.retain(|&seq, _| !finished.contains(seq));
         debug_assert!(cursor.next <= cursor.end, "a cursor is within its log");
@@ -110,6 +103,14 @@ impl Channel {
             self.assert_one_place();
         }
         jobs
+    }
+
+    /// Reports the finished messages that the journal has, and the chapter's saved state lacks.
+    /// Otherwise the next primary would repeat all of them behind an unfinished one.
+    fn report_finished_in_journal(&mut self, log_id: LogId, finished: &Ranges) {
+        for (from, until) in finished.iter() {
+            self.report_finished(log_id, from, until);
+        }
     }
 
     /// The messages of the journal and of the log, each once, in the order of the log.
@@ -192,6 +193,11 @@ impl Channel {
 }
 
 impl Unfinished {
+    fn is_delayed_publish_before(&self, end: Position) -> bool {
+        let SavedMessage { attempts, deliver_at, position, .. } = self.saved;
+        attempts == 0 && deliver_at != 0 && position.seq < end.seq
+    }
+
     /// Takes what the replicas know about this message, unless the journal has a later attempt.
     fn add_attempt(&mut self, attempt: Attempt, now: Now) {
         let own = Attempt { attempts: self.saved.attempts, due: self.saved.deliver_at };

@@ -214,8 +214,8 @@ impl Channel {
         self.inactive.clear();
     }
 
-    /// [Attaches](Self::attach) a chapter that the topic delivers from now on. Without a saved state,
-    /// the channel begins at `first`. As after a restart, its messages do not count as new ones.
+    /// [Attaches](Self::attach) a chapter that the topic delivers from now on. Without a saved
+    /// state, the channel begins at `first`. As after a restart, its messages do not count as new.
     pub(crate) fn add_chapter<D: Disk>(
         &mut self,
         log: RestoredLog<'_, D>,

@@ -88,6 +88,12 @@ const READ_SHARE: u64 = 32;
 /// A chapter whose log has been searched, outside the topic's lock.
 pub struct Searched<D: Disk> {
     log: Log<D>,
+    findings: Findings,
+}
+
+/// What the search of a log has found.
+struct Findings {
+    /// Where the search began.
     from: Position,
     /// Whether `deferred` lacks all deferred publishes. Channels then find them as they read.
     is_unread: bool,
@@ -144,7 +150,8 @@ impl<D: Disk> Searched<D> {
             })?;
         }
         log.go_idle();
-        Ok(Self { log, from, is_unread, deferred, positions, found: FoundRecords::default() })
+        let found = FoundRecords::default();
+        Ok(Self { log, findings: Findings { from, is_unread, deferred, positions, found } })
     }
 
     /// Reads the records that become pending. `saved` has the channels' positions in the journal.
@@ -153,14 +160,14 @@ impl<D: Disk> Searched<D> {
         known: &KnownChapter,
         saved: &BTreeMap<ChannelName, Position>,
     ) -> io::Result<()> {
-        let Self { log, from, positions, .. } = self;
+        let Self { log, findings: Findings { from, positions, found, .. } } = self;
         let start = log.start();
         let end = log.end();
         let start_of = |name: &ChannelName, finished: &Ranges| match saved.get(name) {
             Some(position) => (*position).clamp(start, end),
             None => first_unfinished(positions, finished, *from, start..end),
         };
-        self.found = FoundRecords::read(log, known, start_of)?;
+        *found = FoundRecords::read(log, known, start_of)?;
         log.go_idle();
         Ok(())
     }
@@ -375,7 +382,7 @@ impl<D: Disk> Topic<D> {
     pub fn add_chapter(
         &mut self,
         name: ChapterName,
-        mut searched: Searched<D>,
+        searched: Searched<D>,
         known: KnownChapter,
         now: Now,
         wakes: &mut Wakes,
@@ -395,14 +402,14 @@ impl<D: Disk> Topic<D> {
             sometimes!("compacted_chapter_attached");
         }
         self.stop_awaiting(name);
-        for publish in searched.deferred.iter_mut() {
+
+        let Searched { mut log, mut findings } = searched;
+        for publish in findings.deferred.iter_mut() {
             publish.pending.log_id = id;
         }
-
-        let Searched { mut log, from, is_unread, mut deferred, positions, found } = searched;
         let start = log.start();
         let end = log.end();
-        let reported = position_of(&positions, known.backlog_from(), start..end);
+        let reported = position_of(&findings.positions, known.backlog_from(), start..end);
         let backlog_from = backlog_from(&known, saved.as_ref(), reported);
         let high_watermark = backlog_from.map_or(end, |from| from.clamp(start, end));
         let mut chapter =
@@ -413,26 +420,37 @@ impl<D: Disk> Topic<D> {
         }
         log.set_replicated(chapter.role != Role::LocalOnly);
         let mut log = TopicLog::new(log, high_watermark, Some(chapter));
-        log.deferred =
-            deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
-        if is_unread {
+        let released = findings.deferred.partition_point(|it| it.pending.position < high_watermark);
+        log.deferred = findings.deferred.split_off(released);
+        if findings.is_unread {
             log.unread_end = end;
         }
         self.logs.insert(id, log);
         self.unsaved.chapters_changed();
 
         let created = self.create_listed(id, now);
-        let Some(log) = self.logs.get_mut(id) else { return Ok(created) };
+        self.attach_channels(id, &findings, now, wakes);
+        self.release_all(now, wakes);
+        Ok(created)
+    }
+
+    /// Lets each channel that gets a chapter go on where it has stopped.
+    fn attach_channels(&mut self, id: LogId, findings: &Findings, now: Now, wakes: &mut Wakes) {
+        let Findings { from, is_unread, ref deferred, ref positions, ref found } = *findings;
+        let Some(log) = self.logs.get_mut(id) else { return };
+        let start = log.records.start();
+        let end = log.records.end();
+        let high_watermark = log.high_watermark;
         let age = log.age();
         let has_backlog = log.backlog() > 0;
-        let Some(chapter) = &mut log.chapter else { return Ok(created) };
+        let Some(chapter) = &mut log.chapter else { return };
         for (name, channel) in &mut self.channels {
             let saved_end = channel.inactive(id).map(|saved| saved.cursor.known_end);
             if saved_end.is_some() || chapter.is_listed(name) {
                 let finished = chapter.take_finished(name);
                 let prior_attempts = chapter.take_jobs(name);
                 let first =
-                    first_unfinished(&positions, &finished, from, start..end).min(high_watermark);
+                    first_unfinished(positions, &finished, from, start..end).min(high_watermark);
                 let progress = found.progress(name, id, finished, prior_attempts);
                 let mut cursor = ChannelCursor::new(age, high_watermark);
                 cursor.deferred_from = if is_unread {
@@ -442,7 +460,7 @@ impl<D: Disk> Topic<D> {
                 } else {
                     start
                 };
-                let restored = RestoredLog { id, records: &log.records, deferred: &deferred };
+                let restored = RestoredLog { id, records: &log.records, deferred };
                 let late_jobs =
                     channel.add_chapter(restored, (first, cursor), progress, now, wakes);
                 chapter.await_records(name, late_jobs);
@@ -452,8 +470,6 @@ impl<D: Disk> Topic<D> {
                 chapter.list(name, high_watermark.seq);
             }
         }
-        self.release_all(now, wakes);
-        Ok(created)
     }
 
     /// Gives their jobs to records of a chapter that were missing or damaged when it was attached.

@@ -17,7 +17,9 @@ use super::stream::{Run, Stream};
 use crate::chapter::{Chapter, ChapterState};
 use crate::cluster_settings::{Aspect, Entry, Queue, REPLICAS_MAX, Value, node_request_of};
 use crate::events::Output;
-use crate::frame::{Frame, FrameError, Notice, Payload, REVISION_MIN, StatusKind, Updates, span};
+use crate::frame::{
+    Frame, FrameError, Notice, Payload, REVISION_MIN, StatePart, StatusKind, Updates, span,
+};
 use crate::held_topics::HeldTopics;
 
 /// Most bytes of a record: its header, and the greatest length that fits into it. `-max-msg-size`
@@ -50,6 +52,13 @@ const fn decode_finished_mark(mark: u64) -> FinishedMark {
         0 => FinishedMark::NotReported,
         _ => FinishedMark::Below(mark - 1),
     }
+}
+
+/// Adds a part of a state to the parts that have come before it.
+fn joined(earlier: Option<Updates>, part: StatePart) -> Result<Updates, FrameError> {
+    let mut updates = earlier.unwrap_or_default();
+    part.join_to(&mut updates)?;
+    Ok(updates)
 }
 
 impl Replicator {
@@ -173,11 +182,7 @@ impl Replicator {
         let stream = self.stream_of_frame(from);
         let is_repair = matches!(payload, Payload::Repair { .. });
         match payload {
-            Payload::State(part) => {
-                let mut updates = updates.unwrap_or_default();
-                part.join_to(&mut updates)?;
-                stream.updates = Some((chapter, updates));
-            }
+            Payload::State(part) => stream.updates = Some((chapter, joined(updates, part)?)),
             Payload::Records { index_base, first, end, bytes }
             | Payload::Repair { index_base, first, end, bytes } => {
                 let span = span(index_base, first, end);

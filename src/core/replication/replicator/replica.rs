@@ -13,7 +13,7 @@
 //! | `divergence` | what is needed to notice that two replicas have diverged |
 //! | `hole` | the repair of a log that ends before a hole |
 //! | `attempts`, `progress_file` | earlier deliveries of unfinished messages, and their file |
-//! | `state_file`, `requested_saves` | which version of the state is saved, and who waits for that |
+//! | `state_file`, `requested_saves` | which version of the state is saved, and who waits for it |
 //!
 //! A node reports a finished mark: the end up to which it needs no records. That is the end of the
 //! longest log that it knows of, so it need not fetch finished records to report it.

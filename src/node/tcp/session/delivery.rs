@@ -265,10 +265,7 @@ impl Session {
                 let refused = apply_locked(answers, core, now, wakes, channel, id, output);
                 if self.notifier.reports_worker() {
                     for lease in core.take_untold_leases(channel, id) {
-                        if let Some(timestamp) = lease.timestamp() {
-                            frame::response(output, of_timestamp(timestamp).as_bytes());
-                        }
-                        frame::response(output, of_lease(&lease, now.mono).as_bytes());
+                        offer_lease(output, &lease, now);
                         self.has_responses = true;
                     }
                 }
@@ -347,6 +344,14 @@ impl Session {
             subscription.topic.channels().unpark(&subscription.channel, self.client.id);
         }
     }
+}
+
+/// Offers a lease to the gateway that has its worker.
+fn offer_lease(output: &mut BytesMut, lease: &JobLease, now: Now) {
+    if let Some(timestamp) = lease.timestamp() {
+        frame::response(output, of_timestamp(timestamp).as_bytes());
+    }
+    frame::response(output, of_lease(lease, now.mono).as_bytes());
 }
 
 /// Applies FIN, REQ, TOUCH and RDY. Writes an error frame for each failure; `true` if any.
