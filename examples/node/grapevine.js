@@ -165,7 +165,7 @@ class Worker {
   async #reject(message, reason) {
     const { topic, channel } = this
     // A reason may have 1,024 bytes, and a character has up to four.
-    const fields = { topic, channel, id: message.id, timestamp: message.timestamp.toFixed() }
+    const fields = { topic, channel, id: message.id, timestamp: String(message.timestamp) }
     const query = new URLSearchParams({ ...fields, reason: reason.slice(0, 256) })
     for (const host of gateways) {
       try {
