@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use grapevine_broker::{BatchEnd, PublishError, ReplicationHandle, Wakes, origin_of_return};
-use grapevine_hooks::mutant;
 use grapevine_storage::StoredMessage;
 
 use crate::host::DiskOf;
@@ -29,10 +28,9 @@ impl<'a, H: Host> Executor<'a, H> {
             // The same letter may be stored twice, so each gets a new id.
             letter.id = self.host().ids().reserve(1, now.wall);
             letter.origin = origin_of_return(now.wall).into();
-            // A letter keeps its age, so the next node would let it expire. But limits spare a
-            // deferred publish on any node, and this one is due at once.
+            // A letter keeps its age, so a node of release 0.5.0 would let it expire. But limits
+            // spare a deferred publish on any node, and this one is due at once.
             letter.deliver_at = letter.timestamp.max(1);
-            mutant!(ReturnedLettersExpire, letter.deliver_at = 0);
         }
 
         let mut wakes = Wakes::default();

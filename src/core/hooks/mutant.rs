@@ -378,8 +378,6 @@ mutants! {
 
     W01 NewReplicaLacksAttempts Everything
         "a node that gets a replica for the second time gets none of its earlier attempts",
-    W02 ReturnedLettersExpire Everything
-        "returned dead letters expire when they move to another node",
     W03 SeekCostsAttempt Everything
         "a seek counts an attempt for the running jobs that it takes back",
     W04 NextNodeIgnoresLeases Everything
