@@ -2,7 +2,7 @@
 //!
 //! The replicas know what is finished and what has run. The journal may know more, if this node has
 //! delivered the log before. Each message that has run becomes pending, and the cursor goes to the
-//! first new record. All others stay unread, so limits apply to them as before the move.
+//! first new record. All others stay unread, so limits apply to them.
 
 use grapevine_storage::{Attempt, Disk, Log, LogId, Position, PriorAttempts, Ranges, SavedMessage};
 
