@@ -110,9 +110,16 @@ impl Cluster {
         }
         let peer = self.membership.active().get(&sender.node).copied();
         // Answer to the address in the list of members, never to an address in a packet.
-        match peer {
-            Some(peer) if peer.epoch == sender.epoch => self.handle_message(now, peer, message),
-            Some(_) | None => {
+        match (peer, message) {
+            (Some(peer), message) if peer.epoch == sender.epoch => {
+                self.handle_message(now, peer, message)
+            }
+            // A node that leaves also spreads that it is down, and that may arrive first. If all
+            // members dropped its message, they would take its stop for a death.
+            (None, Message::Leave(_)) if self.membership.is_down(sender.node, sender.epoch) => {
+                self.learn_left(now, sender.node, sender.epoch)
+            }
+            (Some(_) | None, _) => {
                 self.count("dropped_not_a_member");
                 sometimes!("stranger_refused");
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use grapevine_gossip::cluster::{ClusterEvent, Input, PathTrouble};
+use grapevine_gossip::cluster::{ClusterEvent, Input, Output, PathTrouble};
 use grapevine_gossip::config::Timings;
 use grapevine_gossip::identity::Identity;
 use grapevine_gossip::membership::Membership;
@@ -72,6 +72,23 @@ fn topics_and_a_leave_message_pass_a_firewall_without_udp() {
     net.nodes[3].cluster.leave(time);
     net.run(SECOND);
     assert!(net.nodes[0].cluster.membership().left().contains_key(&NodeId(4)));
+}
+
+#[test]
+fn a_leave_message_counts_although_its_node_is_already_listed_as_down() {
+    let mut net = cluster(2);
+    net.kill(1);
+    net.run(20 * SECOND);
+    assert_eq!(net.members(0), [addr(1)]);
+
+    let time = net.time();
+    net.nodes[1].cluster.leave(time);
+    while let Some(output) = net.nodes[1].cluster.poll() {
+        if let Output::Datagram { bytes, .. } = output {
+            net.input(0, Input::Datagram { from: addr(2), bytes: &bytes });
+        }
+    }
+    assert!(net.nodes[0].cluster.membership().left().contains_key(&NodeId(2)));
 }
 
 #[test]
