@@ -118,7 +118,7 @@ impl Replicator {
         }
     }
 
-    /// Has the attempts of a replica saved, if they have changed. Call this in each round.
+    /// Has the attempts of a replica saved, if they have changed.
     pub(super) fn save_attempts(&mut self, now: Moment, chapter: &Chapter) {
         // An append costs little, but a sync would compete with those that publishers wait for.
         let is_durable = self.config.is_fsync;
@@ -141,9 +141,8 @@ impl Replicator {
         let replica = self.replicas.get_mut(chapter).filter(|it| it.state_file().is_on_disk());
         let Some(replica) = replica else { return };
         replica.progress_file_mut().end_write(length, is_synced);
-        if length.is_none() {
-            self.active.insert(chapter);
-        }
+        // The next round repeats a failed write, or drops the replicas that have waited for it.
+        self.active.insert(chapter);
     }
 
     /// The chapters whose attempts a power failure could take.

@@ -317,13 +317,15 @@ fn a_writer_does_not_deliver_what_it_has_handed_over_without_replicas_before_its
 fn the_next_primary_knows_the_attempts_of_messages() {
     let mut pair = Pair::with_records(3);
     let channel = ChannelName::new("c").unwrap();
-    let prior_attempts = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
-    let chapter = &pair.chapter;
-    let attempts = prior_attempts.clone();
-    pair.writer
-        .handle(NOW, Input::Attempts { chapter, channel: &channel, prior_attempts: attempts });
-    pair.writer.handle(NOW + Duration::from_secs(2), Input::Wake);
-    pair.append(3);
+    let due_at = |due: i64| PriorAttempts::from([(1, Attempt { attempts: 4, due })]);
+    // The end of a lease may move the due time by less than a second.
+    for (second, due) in [(2, 1_000), (4, 2_000)] {
+        let chapter = &pair.chapter;
+        let prior_attempts = due_at(due);
+        pair.writer.handle(NOW, Input::Attempts { chapter, channel: &channel, prior_attempts });
+        pair.writer.handle(NOW + Duration::from_secs(second), Input::Wake);
+        pair.append(3);
+    }
 
     pair.replica.handle(NOW, Input::StreamLost(WRITER));
     pair.replica.handle(NOW, Input::Members(Vec::new()));
@@ -336,7 +338,32 @@ fn the_next_primary_knows_the_attempts_of_messages() {
             }
         })
     });
-    assert_eq!(delivered.unwrap()[&channel], prior_attempts);
+    assert_eq!(delivered.unwrap()[&channel], due_at(2_000));
+}
+
+#[test]
+fn a_surplus_replica_stays_until_the_primary_has_stored_the_attempts() {
+    let mut pair = Pair::with_records(3);
+    let chapter = pair.chapter.clone();
+    let channel = ChannelName::new("c").unwrap();
+    let prior_attempts = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
+    pair.writer
+        .handle(NOW, Input::Attempts { chapter: &chapter, channel: &channel, prior_attempts });
+    pair.writer.handle(NOW, Input::Ended { chapter: &chapter, end: cursor(3) });
+    let subject = Queue::new(chapter.topic.clone(), None).subject(Aspect::Factor);
+    pair.writer.merge_setting(NOW, &subject, &Entry::new(7, WRITER, Value::Factor(1)));
+    let has_replica_after_round = |pair: &mut Pair, second: u64| {
+        pair.writer.handle(NOW + Duration::from_secs(second), Input::Verified(&chapter));
+        pair.writer.handle(NOW + Duration::from_secs(second), Input::Wake);
+        pair.append(3);
+        pair.writes_of_replica();
+        pair.replica.state(&chapter).is_some()
+    };
+    assert!(has_replica_after_round(&mut pair, 1) && has_replica_after_round(&mut pair, 2));
+
+    let write = pair.writer.begin_progress_write(&chapter).unwrap();
+    pair.writer.end_progress_write(&chapter, Some(write.end()), false);
+    assert!(!has_replica_after_round(&mut pair, 3));
 }
 
 #[test]

@@ -270,6 +270,10 @@ impl Replicator {
         if !may_drop || self.leaving != Leaving::No {
             return;
         }
+        // After a handover, only the last primary has the attempts on its disk.
+        if replica.progress_file().may_be_missing() {
+            return;
+        }
         let mut surplus = replica.surplus_nodes();
         if !self.is_fully_replicated(chapter, replica) {
             // Retained messages must not fill the disk of a node that only stores them.

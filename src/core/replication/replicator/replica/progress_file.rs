@@ -52,6 +52,11 @@ impl ProgressFile {
         self.has_changes() || self.is_unsynced
     }
 
+    /// Whether a crash could take the whole table, and not only its last changes.
+    pub(crate) fn may_be_missing(&self) -> bool {
+        self.length.is_none() && self.needs_sync()
+    }
+
     /// Returns whether to ask the caller for a write now. A slow disk gets no queue of them.
     pub(crate) fn request_write(&mut self, now: Moment, period: Duration) -> bool {
         let is_due =
