@@ -4,7 +4,7 @@
 use grapevine_storage::SavedCursor;
 
 use super::*;
-use crate::edge_tests::{channel, drain};
+use crate::edge_tests::{channel, drain, seek};
 use crate::{JobAction, JobChange, JobFilter, Moving, PublishError};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -195,4 +195,42 @@ fn an_id_that_two_jobs_have_cancels_neither() {
     let body = Box::new(|body: &[u8]| body == b"theirs");
     assert_eq!(cancel(&node, JobFilter::new(BTreeSet::from([7]), Some(body))).0.changed(), 1);
     assert_eq!(rest_at(&node, NOW), ["ours"]);
+}
+
+#[test]
+fn a_seek_brings_no_job_back_that_was_cancelled_before_its_target() {
+    for has_replicas in [false, true] {
+        let mut node = node_with(Rules::default(), has_replicas);
+        publish(&mut node, "older", 1, 0);
+        publish(&mut node, "unwanted", 1, 0);
+        let now = later(NOW, SECOND);
+        let mut batch = Batch::new();
+        batch.push(b"newer", 0);
+        node.publish(&mut batch, now);
+        assert_eq!(cancel(&node, with_body("unwanted")).0.changed(), 1);
+
+        seek(&mut node.lock(), Seek::new(Target::Time(now.wall), false), now);
+        assert_eq!(rest_at(&node, now), ["older", "newer"]);
+    }
+}
+
+#[test]
+fn a_compacted_job_outlives_a_replay_of_its_original_and_a_move() {
+    let mut node = node_with(Rules::default(), true);
+    publish(&mut node, "failed", 1, 0);
+    let id = begin_job(&node);
+    node.lock().requeue("c", BY, id, 10 * MINUTE, NOW, &mut Wakes::default()).unwrap();
+    for _ in 0..40 {
+        publish(&mut node, "done", 1, 0);
+    }
+    assert_eq!(drain(&mut node.lock(), "c", NOW).len(), 40);
+    node.lock().end_chapters(crate::EndReason::Exit);
+    for _ in 0..2 {
+        node.round(true, NOW);
+    }
+    assert_eq!(node.lock().chapter_names().len(), 2, "the job has a second record");
+
+    seek(&mut node.lock(), Seek::new(Target::Time(0), false), NOW);
+    let end = later(NOW, 30 * MINUTE);
+    assert!(rest_at(&node.successor(NOW), end).contains(&"failed".to_owned()));
 }
