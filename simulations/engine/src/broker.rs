@@ -222,6 +222,8 @@ pub(crate) struct Brokers {
     pub(crate) is_planned: bool,
     /// Whether anything has happened so far after which a home may go on without a node.
     pub(crate) may_be_out_of_reach: bool,
+    /// Whether procedures or bad links may disturb the nodes at any time of the run.
+    pub(crate) is_never_calm: bool,
     /// The ids of nodes that have lost their disks.
     pub(crate) dead_ids: Vec<NodeId>,
     /// The ids of nodes that have gone back to a snapshot.
@@ -259,6 +261,8 @@ impl Brokers {
         let until = plan.heal_at.unwrap_or(plan.end).min(plan.end);
         let rules = policies::of_plan(&broker);
         let named = deployment.map(|it| NamedTopics::new(plan, it));
+        let has_bad_links = plan.link.loss > 0.0 || !plan.link_rules.is_empty();
+        let is_never_calm = broker.procedures || has_bad_links;
         Some(Box::new(Self {
             topics,
             hosts: (0..plan.nodes).map(host).collect(),
@@ -290,9 +294,8 @@ impl Brokers {
             name_changes: Vec::new(),
             member_checks: Vec::new(),
             is_planned: !broker.procedures,
-            may_be_out_of_reach: broker.procedures
-                || plan.link.loss > 0.0
-                || !plan.link_rules.is_empty(),
+            may_be_out_of_reach: is_never_calm,
+            is_never_calm,
             dead_ids: Vec::new(),
             reused_ids: Vec::new(),
             seed: plan.seed,

@@ -187,6 +187,12 @@ impl Policies {
         rules.any(|it| it.once.is_some() || it.in_order == Some(true) || it.throttles())
     }
 
+    /// Whether `message_ttl` or `drop_oldest` may drop messages of a topic, in any channel.
+    pub fn may_drop(&self, topic: &str) -> bool {
+        let mut rules = self.0.iter().filter(|it| it.topic.fits(topic)).map(|it| &it.rules);
+        rules.any(|it| it.message_ttl.is_some() || it.overflow == Some(Overflow::DropOldest))
+    }
+
     /// Whether a topic, or a channel that it may get, has a limit or a `message_ttl`.
     pub(crate) fn has_limits(&self, topic: &str) -> bool {
         let mut rules = self.0.iter().filter(|it| it.topic.fits(topic)).map(|it| &it.rules);

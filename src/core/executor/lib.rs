@@ -59,6 +59,7 @@ mod outputs;
 mod places;
 mod progress;
 mod publish;
+mod remaining;
 mod repair;
 mod repeats;
 mod salvage;

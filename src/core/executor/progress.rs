@@ -38,6 +38,7 @@ impl<H: Host> Executor<'_, H> {
         for topic in self.places().topics() {
             self.change(&topic, |_, _, _| ());
         }
+        self.save_remaining_nodes();
         let chapters = self.host().replicator().chapters_with_unsynced_progress();
         for chapter in chapters {
             self.queue_bookkeeping(Output::SaveProgress { chapter, is_durable: true });

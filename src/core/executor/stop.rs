@@ -259,6 +259,7 @@ impl Stop {
             }
             executor.end_leases();
             executor.host().replicator().save_at_end_of_stop();
+            executor.host().replicator().note_remaining_nodes();
             executor.host().wake_driver();
             self.phase = Phase::Reporting { until: now + REPORT_TIME_MAX };
         }

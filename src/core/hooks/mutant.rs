@@ -398,6 +398,8 @@ mutants! {
         "the answer to a lease finishes another node's job with the same id",
     W12 ReplacedHomeConfirms Everything
         "a home that has stood still confirms the cancellation of a job that its successor has run",
+    W13 FailsOverBeforeLaterStoppedNodes Everything
+        "a node that has stopped first starts first, and drops the jobs that have run in between",
 
     F01 ViewDropsSharedChannel Fleet
         "a channel leaves /lookup when one of its nodes deletes it, although others have it",

@@ -291,7 +291,7 @@ fn failure_of((node, obstacle): (&String, &JobObstacle)) -> Unanswered {
         }
         JobObstacle::MayStillRun => {
             "the cancelled jobs may have run, or may still run: a replica is away, or another node \
-             has taken them over"
+             has taken them over; repeat the command when `grapevine status -wait` has succeeded"
         }
     };
     Unanswered { address: node.clone(), reason: reason.to_owned(), status: Some(503) }

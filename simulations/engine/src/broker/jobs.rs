@@ -53,8 +53,8 @@ enum State {
 #[derive(Debug, Default)]
 pub(crate) struct JobLedger {
     attempts: BTreeMap<Job, Attempt>,
-    /// How often each job has crashed a worker.
-    crashes: BTreeMap<Job, u16>,
+    /// When each job has crashed a worker (ns of the run).
+    crashes: BTreeMap<Job, Vec<u64>>,
     /// The times of the last deliveries of each channel, the newest first.
     deliveries: BTreeMap<(LocalTopic, u32), VecDeque<Moment>>,
 }
@@ -132,16 +132,24 @@ impl JobLedger {
         self.attempts.remove(&(number, channel));
     }
 
-    /// Notes that a job crashes the worker with these connections. Returns how often it has.
-    pub(crate) fn crashed(&mut self, number: u64, channel: u32, conns: &[Subscription]) -> u16 {
+    /// Notes that a job crashes the worker with these connections.
+    pub(crate) fn crashed(&mut self, number: u64, channel: u32, conns: &[Subscription], now: u64) {
         for (&(other, _), attempt) in &mut self.attempts {
             if other != number && attempt.state == State::InFlight && conns.contains(&attempt.to) {
                 attempt.state = State::BesideCrash;
             }
         }
-        let crashes = self.crashes.entry((number, channel)).or_default();
-        *crashes += 1;
-        *crashes
+        self.crashes.entry((number, channel)).or_default().push(now);
+    }
+
+    /// How often a job has crashed a worker from this time on.
+    pub(crate) fn crashes_since(&self, number: u64, channel: u32, since: u64) -> usize {
+        self.crashes
+            .get(&(number, channel))
+            .into_iter()
+            .flatten()
+            .filter(|at| **at >= since)
+            .count()
     }
 
     /// Forgets the deliveries of a connection whose gateway stops. That is no failure of its jobs.

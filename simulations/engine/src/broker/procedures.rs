@@ -7,6 +7,11 @@ use grapevine_gossip::NodeId;
 
 use crate::rng::Draw;
 
+/// Share of the full restarts in which the nodes stop one after another, and the longest time
+/// between two of them.
+const IN_TURN_SHARE: f64 = 0.5;
+const STOP_GAP_MAX: Duration = Duration::from_secs(4);
+
 /// A procedure of `docs/operations.md`, with the nodes that it concerns.
 #[derive(Clone, Debug)]
 pub(crate) enum Procedure {
@@ -26,9 +31,10 @@ pub(crate) enum Procedure {
     RollingRestart(Vec<usize>),
     /// A rolling restart by a supervisor that does not wait for a clean stop.
     RollingKill(Vec<usize>),
-    /// All nodes stop together. The `late` one starts so much after the others.
+    /// All nodes stop, together or with a `gap`. The `late` one starts so much after the others.
     FullRestart {
         nodes: Vec<usize>,
+        gap: Option<Duration>,
         late: usize,
         by: Duration,
     },
@@ -55,6 +61,8 @@ pub(crate) enum Step {
     RaiseFactor,
     AwaitReplicas,
     Wait(Duration),
+    /// Tells the rules that the nodes begin to stop one after another.
+    NoteStopsInTurn,
     /// Tells the rules that all nodes are about to stop, or that all run again.
     NoteOutage {
         begins: bool,
@@ -73,9 +81,11 @@ impl Step {
             | Self::Wipe { node, .. }
             | Self::Vanish(node)
             | Self::Forget(node) => Some(node),
-            Self::RaiseFactor | Self::AwaitReplicas | Self::Wait(_) | Self::NoteOutage { .. } => {
-                None
-            }
+            Self::RaiseFactor
+            | Self::AwaitReplicas
+            | Self::Wait(_)
+            | Self::NoteStopsInTurn
+            | Self::NoteOutage { .. } => None,
         }
     }
 }
@@ -92,7 +102,8 @@ impl Procedure {
         let node = members[draw.pick(0, members.len())];
         let mut possible = vec![Self::RollingRestart(members.repeat(2))];
         let by = late_start_max.mul_f64(draw.unit(3));
-        possible.push(Self::FullRestart { nodes: members.to_vec(), late: node, by });
+        let gap = draw.chance(4, IN_TURN_SHARE).then(|| STOP_GAP_MAX.mul_f64(draw.unit(5)));
+        possible.push(Self::FullRestart { nodes: members.to_vec(), gap, late: node, by });
         possible.extend(spare.map(|new| Self::Replace { old: node, new }));
         if members.len() > factor {
             possible.push(Self::DrainAndUndo(node));
@@ -130,10 +141,19 @@ impl Procedure {
                 let restart = |node| [Step::Kill(node), Start(node), AwaitReplicas];
                 nodes.into_iter().flat_map(restart).collect()
             }
-            Self::FullRestart { nodes, late, by } => {
-                let mut steps = vec![AwaitReplicas, Step::NoteOutage { begins: true }];
-                steps.extend(nodes.iter().copied().map(Stop));
-                steps.extend(nodes.iter().copied().map(AwaitEnd));
+            Self::FullRestart { nodes, gap, late, by } => {
+                let mut steps = vec![AwaitReplicas];
+                let mut last = nodes.clone();
+                if let Some(gap) = gap {
+                    // The late one knows most, because it stops last.
+                    steps.push(Step::NoteStopsInTurn);
+                    for node in last.extract_if(.., |node| *node != late) {
+                        steps.extend([Stop(node), AwaitEnd(node), Step::Wait(gap)]);
+                    }
+                }
+                steps.push(Step::NoteOutage { begins: true });
+                steps.extend(last.iter().copied().map(Stop));
+                steps.extend(last.into_iter().map(AwaitEnd));
                 steps.extend(nodes.into_iter().filter(|node| *node != late).map(Start));
                 steps.extend([Step::Wait(by), Start(late), Step::NoteOutage { begins: false }]);
                 steps.push(AwaitReplicas);

@@ -60,6 +60,8 @@ struct Message {
     /// Channels that must get the message; empty if the topic had none.
     channels: BTreeSet<u32>,
     got: BTreeSet<u32>,
+    /// The time of the run at which any channel has first got it.
+    first_got_at: Option<u64>,
     finished: BTreeSet<u32>,
     /// The nodes that have begun to compact the message, each with the channels that have finished
     /// it there since.
@@ -113,6 +115,8 @@ pub(crate) struct Delivery<'a> {
     pub(crate) known_finished: &'a dyn Fn(&Chapter) -> Option<FinishedRanges>,
     /// Whether nothing has gone wrong in this run so far.
     pub(crate) is_calm: bool,
+    /// Since when nothing has gone wrong, if that is so now (ns of the run).
+    pub(crate) calm_since: Option<u64>,
     /// Whether the message is older than a replay of its channel. R4 is not checked then.
     pub(crate) is_replayed: bool,
     pub(crate) now: Timestamp,
@@ -144,6 +148,7 @@ impl ReplicaLedger {
                 local,
                 channels: channels.iter().copied().collect(),
                 got: BTreeSet::new(),
+                first_got_at: None,
                 finished: BTreeSet::new(),
                 compactions: BTreeMap::new(),
             };
@@ -249,10 +254,11 @@ impl ReplicaLedger {
 
     /// Checks that a consumer may get a message, and notes it.
     pub(crate) fn delivered(&mut self, delivery: Delivery<'_>) -> Result {
-        let Delivery { node, channel, number, known_finished, is_calm, is_replayed, now } =
+        let Delivery { node, channel, number, known_finished, is_calm, is_replayed, now, .. } =
             delivery;
         // Messages of refused publishes may be delivered too.
         let Some(message) = self.messages.get_mut(&number) else { return Ok(()) };
+        let first_got_at = *message.first_got_at.get_or_insert(now.run);
         if message.got.insert(channel)
             && let Some(due) = message.due
             && now.wall < due.wall
@@ -292,7 +298,13 @@ impl ReplicaLedger {
             return Err(violation("R4", "asks-first", node, what));
         }
         let is_unreported = message.places.iter().any(|(of, _)| self.unreported.contains(of));
-        if is_calm && !is_unreported { Err(violation("R5", "once", node, what)) } else { Ok(()) }
+        // An earlier fault may have left two records of a message.
+        let is_untouched = message.places.len() == 1
+            && delivery.calm_since.is_some_and(|since| since <= first_got_at);
+        if (is_calm || is_untouched) && !is_unreported {
+            return Err(violation("R5", "once", node, what));
+        }
+        Ok(())
     }
 
     /// Whether a message is no longer owed to a channel, because that was emptied or deleted.

@@ -19,6 +19,7 @@ use grapevine_broker::{DeadLetter, DeadReason, Overflow, Rules};
 pub(crate) use self::changes::ChangedJob;
 use self::changes::STAYS_CANCELLED;
 use self::faults::Faults;
+pub(crate) use self::faults::RECOVERY_TIME;
 pub(crate) use self::limits::{Publishing, QueueSample};
 pub(crate) use self::requests::Effect;
 use self::requests::Requests;
@@ -56,7 +57,7 @@ struct Job {
     returned_ids: Vec<u64>,
     /// When nodes have accepted its REQs, each with the id of the message.
     requeues: Vec<(u64, u64)>,
-    /// When it was delivered, answered, retried, cancelled, or copied by a compaction.
+    /// When it was delivered, answered, retried, cancelled, made a dead letter, or compacted.
     events: Vec<u64>,
 }
 
@@ -163,6 +164,11 @@ impl WorkerLedger {
         if begins { self.faults.begin_outage(now) } else { self.faults.end_outage(now) }
     }
 
+    /// Notes that the nodes begin to stop one after another, which ends in an outage.
+    pub(crate) fn note_stops_in_turn(&mut self, now: u64) {
+        self.faults.begin_stops_in_turn(now);
+    }
+
     pub(crate) fn note_partition(&mut self, now: u64, lasts: Duration) {
         self.faults.add_partition(now, lasts);
     }
@@ -174,8 +180,8 @@ impl WorkerLedger {
     /// Notes that a compaction has given these messages a second record. A fault may keep both.
     pub(crate) fn copied(&mut self, numbers: &[u64], now: u64) {
         for &number in numbers {
-            for (_, job) in self.jobs.range_mut((number, 0)..=(number, u32::MAX)) {
-                job.events.push(now);
+            for channel in 0..self.channels {
+                self.jobs.entry((number, channel)).or_default().events.push(now);
             }
         }
     }
@@ -296,11 +302,14 @@ impl WorkerLedger {
         node: usize,
         (number, channel): (u64, u32),
         letter: &DeadLetter,
+        now: u64,
     ) -> Result<(), Violation> {
         let job = self.jobs.entry((number, channel)).or_default();
         job.has_ended = true;
         self.running.retain(|it| !it.is((number, channel), letter.message.id));
         self.letters.push(letter.clone());
+        let is_touched = job.is_touched_by(&self.faults);
+        job.events.push(now);
         if letter.reason != DeadReason::MaxAttempts {
             return Ok(());
         }
@@ -310,8 +319,7 @@ impl WorkerLedger {
         let is_used_up = limits.any(|max| letter.attempts >= max);
         // A lower limit also ends the jobs whose earlier attempts were only interrupted.
         // A crash ends the delivery that is under way, however long ago that has begun.
-        let is_touched = job.is_touched_by(&self.faults)
-            || self.faults.touch_any(history.last.began_at, u64::MAX);
+        let is_touched = is_touched || self.faults.touch_any(history.last.began_at, u64::MAX);
         let may_have_failed = history.has_failed || is_touched || self.policies.len() > 1;
         if is_used_up && may_have_failed {
             return Ok(());
@@ -380,7 +388,7 @@ impl WorkerLedger {
         // Without retention, a replay ends when its messages move.
         let keeps_replays = self.policies.iter().all(|rules| rules.retention.is_some());
         let is_remembered = |(at, id): &(u64, u64)| {
-            !self.faults.touch(*at) && (keeps_replays || !job.histories[id].began_in_replay)
+            !self.faults.may_lose(*at, *at) && (keeps_replays || !job.histories[id].began_in_replay)
         };
         self.policies.iter().any(drops)
             && job.returned_at.is_none()

@@ -7,6 +7,7 @@ use super::node::{Arrival, Node};
 use super::outputs::{LEAVE_MAX, WireVersion};
 use super::queue::{Event, Task};
 use super::{Cause, World, kind, nanos};
+use crate::broker::workers::RECOVERY_TIME;
 use crate::outcome::Violation;
 use crate::plan::{Fault, Plan};
 use crate::rng::Domain;
@@ -216,6 +217,14 @@ impl World<'_> {
         let is_quiet = !self.active.contains(&true);
         self.quiet_since = if is_quiet { self.now } else { u64::MAX };
         self.record(None, What::Fault { index: index as u32, begins });
+    }
+
+    /// The time from which on no fault has touched anything (ns). It may lie in the future.
+    pub(super) fn recovered_at(&self) -> u64 {
+        match self.quiet_since {
+            0 => 0,
+            since => since.saturating_add(nanos(RECOVERY_TIME)),
+        }
     }
 
     /// Ends a fault that leaves nothing to undo, if there is such a fault and it is active.

@@ -171,11 +171,14 @@ impl Replicator {
         FAILOVER_STEP * before as u32
     }
 
-    /// Begins a term for a chapter without a primary, unless this node's replica may be long
+    /// Begins a term for a chapter without a primary, unless this node's replica may be
     /// outdated. Returns whether it did.
     fn take_over(&mut self, now: Moment, chapter: &Chapter) -> bool {
         if self.is_leftover(chapter, &self.replicas[chapter]) {
             self.replicas[chapter].set_stale(true);
+            return false;
+        }
+        if self.awaits_remaining_node(chapter) {
             return false;
         }
         self.begin_term(now, chapter, "its primary is gone");
@@ -270,6 +273,8 @@ impl Replicator {
         );
         self.forget_failback_requests(chapter);
         self.replicas[chapter].resend_attempts();
+        // The last primary may be about to leave for good, so this does not wait for a round.
+        self.save_attempts(now, chapter);
         self.start_delivery(now, chapter);
         self.reconcile(now, chapter);
     }

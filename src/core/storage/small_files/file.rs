@@ -45,6 +45,8 @@ pub enum SmallFile {
     PolicyFileText,
     /// The cluster's settings that have changed since their own files were written.
     RecentSettings,
+    /// The nodes that went on running when this one stopped.
+    RemainingNodes,
     /// The replication factors that operators have set.
     ReplicationFactors,
     /// The chapter at which a long pass of the scrub goes on.
@@ -61,7 +63,7 @@ pub enum SmallFile {
 
 impl SmallFile {
     /// All of them, in the order above.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 28] = [
         Self::Absences,
         Self::ClockSteps,
         Self::ClusterChanges,
@@ -83,6 +85,7 @@ impl SmallFile {
         Self::Policies,
         Self::PolicyFileText,
         Self::RecentSettings,
+        Self::RemainingNodes,
         Self::ReplicationFactors,
         Self::ScrubPosition,
         Self::SeparateCluster,
@@ -115,6 +118,7 @@ impl SmallFile {
             Self::Policies => "policies",
             Self::PolicyFileText => "policies.file",
             Self::RecentSettings => "recent-settings",
+            Self::RemainingNodes => "remaining-nodes",
             Self::ReplicationFactors => "replicas-of-topics",
             Self::ScrubPosition => "scrub-position",
             Self::SeparateCluster => "separate-cluster",
@@ -154,6 +158,7 @@ impl SmallFile {
             | Self::LastAlive
             | Self::MemberSince
             | Self::NodeId
+            | Self::RemainingNodes
             | Self::ScrubPosition
             | Self::SeparateCluster
             | Self::Starts => false,

@@ -31,8 +31,8 @@ fn the_files_have_the_names_and_the_copies_that_dd3dc62_expects() {
          gossip.epoch gossip.names gossip.names.checked \
          gossip.peers homes homes.checked last-alive member-since node.id pauses-and-deletions \
          pauses-and-deletions.checked policies policies.checked policies.file \
-         policies.file.checked recent-settings recent-settings.checked replicas-of-topics \
-         replicas-of-topics.checked scrub-position separate-cluster \
+         policies.file.checked recent-settings recent-settings.checked remaining-nodes \
+         replicas-of-topics replicas-of-topics.checked scrub-position separate-cluster \
          settings-horizon settings-horizon.checked starts stopped-nodes \
          stopped-nodes.checked"
     );

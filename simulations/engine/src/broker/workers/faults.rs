@@ -12,13 +12,15 @@ const UNSAVED_TIME: Duration = Duration::from_secs(3);
 const REPLICATION_TIME: Duration = Duration::from_millis(300);
 
 /// The time after the end of a fault in which the nodes find each other, and agree on primaries.
-const RECOVERY_TIME: Duration = Duration::from_secs(12);
+pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(12);
 
 /// The times in which the rules excuse what happens to a job.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     times: Vec<Range<u64>>,
     outage_since: Option<u64>,
+    /// When some nodes had stopped before an outage, and the others still worked.
+    stops_in_turn: Vec<Range<u64>>,
     /// Those of `times` that belong to partitions.
     partitions: Vec<Range<u64>>,
     /// When the process of a node was frozen.
@@ -37,8 +39,9 @@ impl Faults {
         self.partitions.push(now..now + nanos(lasts + RECOVERY_TIME));
     }
 
+    /// Whether some node may later deliver without knowing what has happened at this time.
     pub(super) fn is_partitioned(&self, at: u64) -> bool {
-        self.partitions.iter().any(|partition| partition.contains(&at))
+        self.partitions.iter().chain(&self.stops_in_turn).any(|partition| partition.contains(&at))
     }
 
     /// Notes that a fault which begins `now` freezes a node.
@@ -50,6 +53,10 @@ impl Faults {
         self.standstills.iter().any(|(frozen, time)| *frozen == node && time.contains(&at))
     }
 
+    pub(super) fn begin_stops_in_turn(&mut self, now: u64) {
+        self.stops_in_turn.push(now..u64::MAX);
+    }
+
     /// Notes that all nodes begin to stop. Only the last of them learns of the last answers, and it
     /// may start after the others have taken its jobs over.
     pub(super) const fn begin_outage(&mut self, now: u64) {
@@ -59,6 +66,9 @@ impl Faults {
     /// Notes that all nodes run again.
     pub(super) fn end_outage(&mut self, now: u64) {
         self.times.extend(self.outage_since.take().map(|since| since..now + nanos(RECOVERY_TIME)));
+        if let Some(last) = self.stops_in_turn.last_mut() {
+            last.end = last.end.min(now);
+        }
     }
 
     /// Whether the nodes may have lost or contradicted what a worker said at this time.
@@ -68,6 +78,13 @@ impl Faults {
 
     /// The same for any time from `from` to `to`.
     pub(super) fn touch_any(&self, from: u64, to: u64) -> bool {
+        self.may_lose(from, to)
+            || self.stops_in_turn.iter().any(|stops| stops.start <= to && from < stops.end)
+    }
+
+    /// Whether the nodes may act for good as if nothing had happened at some time from `from` to
+    /// `to`. Stops in turn are no such time, because the nodes wait for the later ones.
+    pub(super) fn may_lose(&self, from: u64, to: u64) -> bool {
         self.outage_since.is_some_and(|since| since <= to)
             || self.times.iter().any(|fault| fault.start <= to && from < fault.end)
     }

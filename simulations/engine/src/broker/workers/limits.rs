@@ -96,13 +96,13 @@ impl WorkerLedger {
             && !self.requests.may_replay(channel, published.last_stored_at, published.sent_at)
     }
 
-    /// Whether a seek may have put a channel before delayed publishes. Those count as waiting until
-    /// it has read them.
-    fn counts_delayed(&self, channel: &QueueSample) -> bool {
-        self.messages
-            .values()
-            .filter(|it| it.delay > Duration::ZERO)
-            .any(|it| self.requests.may_replay(channel.channel, it.last_stored_at, it.sent_at))
+    /// Adds the delayed publishes that a seek may have put a channel before, each with these
+    /// `bytes`. They count as waiting until the channel has read them.
+    fn with_delayed(&self, size: Size, channel: u32, bytes: u64) -> Size {
+        let delayed = self.messages.values().filter(|it| it.delay > Duration::ZERO);
+        delayed
+            .filter(|it| self.requests.may_replay(channel, it.last_stored_at, it.sent_at))
+            .fold(size, |size, _| size.with(bytes + KEYS_BYTES_MAX))
     }
 
     /// W9: checks the age of a message that `node` hands to a connection.
@@ -135,7 +135,8 @@ impl WorkerLedger {
         channels: &[QueueSample],
     ) -> Result<(), Violation> {
         let is_full = |it: &QueueSample| {
-            it.most.with(publish.bytes).exceeds(&self.policies[0]) || self.counts_delayed(it)
+            let size = self.with_delayed(it.most, it.channel, publish.bytes);
+            size.with(publish.bytes).exceeds(&self.policies[0])
         };
         if channels.iter().any(is_full) {
             return Ok(());
@@ -166,8 +167,9 @@ impl WorkerLedger {
         let has_dropped = after.dropped.overflow > before.dropped.overflow;
         let has_expired = after.dropped.expired > before.dropped.expired;
         let size = if has_expired { before.most } else { after.most };
+        let size = self.with_delayed(size, after.channel, publish.bytes);
         let is_full = size.with(publish.bytes + KEYS_BYTES_MAX).exceeds(rules);
-        if has_dropped && !is_full && !self.counts_delayed(after) {
+        if has_dropped && !is_full {
             return broken(ONLY_WHEN_FULL, size);
         }
         Ok(())

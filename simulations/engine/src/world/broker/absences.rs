@@ -193,7 +193,9 @@ impl World<'_> {
         (node, seen): (NodeId, Sighting),
         awaited: &Awaited,
     ) -> Option<&'static str> {
-        if self.now <= seen.listed_at.max(self.last_resumed(viewer)) + nanos(FOLLOWS_WITHIN) {
+        // A node that resumes and stops at once is listed only between two samples.
+        let resumed_at = self.last_resumed(viewer).max(self.last_resumed(seen.index));
+        if self.now <= seen.listed_at.max(resumed_at) + nanos(FOLLOWS_WITHIN) {
             return None;
         }
         // A new node at the same address takes the place of the old one at once.

@@ -20,16 +20,16 @@ const NOTIFICATIONS_PER_JOB_MAX: u64 = 5;
 const NOTIFICATIONS_AHEAD_MAX: u64 = 100;
 
 impl World<'_> {
-    /// Whether the run has bursts, and nothing but credits can have held a job up.
-    fn judges_credits(&self, b: &Brokers) -> bool {
+    /// Whether the run has bursts, and nothing but credits can have held a job up `since` then.
+    fn judges_credits(&self, b: &Brokers, since: u64) -> bool {
         b.plan.jobs.burst > 0
             && b.rules == Rules::default()
-            && self.quiet_since == 0
+            && self.recovered_at() <= since
             && !b.plan.has_requests()
     }
 
     pub(super) fn note_ready_jobs(&self, b: &mut Brokers, numbers: &[u64]) {
-        if self.judges_credits(b) {
+        if self.judges_credits(b, self.now) {
             b.gateways.note_ready(numbers, self.now);
         }
     }
@@ -42,7 +42,7 @@ impl World<'_> {
         number: u64,
     ) -> Result {
         let since = b.gateways.take_ready_time(number);
-        if since.is_none_or(|it| self.now - it <= nanos(WAIT_MAX)) || !self.judges_credits(b) {
+        if since.is_none_or(|it| self.now - it <= nanos(WAIT_MAX) || !self.judges_credits(b, it)) {
             return Ok(());
         }
         for (consumer, session) in b.gateways.sessions() {
@@ -58,13 +58,16 @@ impl World<'_> {
 
     /// G3: counts a ready notification.
     pub(super) fn check_notification(&self, b: &mut Brokers, node: usize) -> Result {
+        if !self.judges_credits(b, self.now) {
+            return Ok(());
+        }
         let notifications = b.gateways.count_notification();
         let deliveries = b.counters.delivered;
         // A new leg hears of a waiting job before its first RDY arrives.
         let allowed = NOTIFICATIONS_PER_JOB_MAX * deliveries
             + b.counters.connections
             + NOTIFICATIONS_AHEAD_MAX;
-        if notifications > allowed && self.judges_credits(b) {
+        if notifications > allowed {
             let what = format!("notifications={notifications} deliveries={deliveries}");
             return Err(violation("G3", "wakes-few", node, what));
         }

@@ -53,10 +53,10 @@ impl Brokers {
     }
 
     /// Tells the workers' ledger of a dead letter that a node has stored.
-    pub(super) fn note_letter(&mut self, node: usize, letter: &DeadLetter) -> Result {
+    pub(super) fn note_letter(&mut self, node: usize, letter: &DeadLetter, now: u64) -> Result {
         let job = number(&letter.message.body).zip(names::channel_number(&letter.channel));
         match self.workers.as_mut().zip(job) {
-            Some((workers, job)) => workers.died(node, job, letter),
+            Some((workers, job)) => workers.died(node, job, letter, now),
             None => Ok(()),
         }
     }

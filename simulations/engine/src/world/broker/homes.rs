@@ -48,6 +48,15 @@ impl Brokers {
 }
 
 impl World<'_> {
+    /// Whether neither a fault, nor a request, nor a bad link can have touched what began `since`.
+    pub(super) fn is_calm_since(&self, b: &Brokers, since: u64) -> bool {
+        let has_lasting_trouble = match self.quiet_since {
+            0 => b.may_be_out_of_reach,
+            _ => b.is_never_calm || b.hosts.iter().any(|host| host.was_full),
+        };
+        self.recovered_at() <= since && !has_lasting_trouble && !b.plan.has_requests()
+    }
+
     /// Tells the ledger what a node says about its homes now.
     pub(super) fn observe_homes(&mut self, b: &mut Brokers, index: usize) -> Result {
         if !b.plan.may_have_homes() {

@@ -25,7 +25,7 @@ use crate::world::{World, nanos};
 const ROUND: Duration = Duration::from_secs(1);
 
 /// `--sync-timeout`: nsqd's default.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `--init-grace`: the default.
 const INIT_GRACE: Duration = Duration::from_secs(5);

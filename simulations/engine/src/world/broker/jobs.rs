@@ -102,7 +102,7 @@ impl World<'_> {
         let letter = process.finish_dead_letter(from, id);
         let letter = letter.map_err(|error| unreadable(from.node, from.topic, &error))?;
         if let Some(letter) = &letter {
-            b.note_letter(from.node, letter)?;
+            b.note_letter(from.node, letter, self.now)?;
         }
         let is_right =
             letter.is_some_and(|it| it.reason == DeadReason::Rejected && it.detail == detail);
@@ -149,7 +149,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// J3: until the first fault, a job crashes workers no more often than it has attempts.
+    /// J3: between two faults, a job crashes workers no more often than it has attempts.
     fn note_crash(
         &self,
         b: &mut Brokers,
@@ -158,9 +158,11 @@ impl World<'_> {
         conns: &[Subscription],
     ) -> Result {
         let Consumer { channel, .. } = b.clients.consumers[consumer as usize];
-        let crashes = b.jobs.crashed(number, channel, conns);
-        let is_calm = self.quiet_since == 0 && b.has_had_only_restarts();
-        if is_calm && b.rules.max_attempts.is_some_and(|max| crashes > max) {
+        b.jobs.crashed(number, channel, conns, self.now);
+        let crashes = b.jobs.crashes_since(number, channel, self.recovered_at());
+        if self.is_calm_since(b, self.now)
+            && b.rules.max_attempts.is_some_and(|max| crashes > max.into())
+        {
             let what = format!("channel=c{channel} message={number} crashes={crashes}");
             return Err(DIES_ALONE.broken(conns.first().map_or(0, |it| it.node), what));
         }
@@ -211,8 +213,7 @@ impl World<'_> {
         }
 
         // Faults and requests hold messages up too. With `in_order`, Q7 knows which ones may come.
-        let must_deliver = self.quiet_since == 0
-            && b.has_had_only_restarts()
+        let must_deliver = self.is_calm_since(b, self.now)
             && b.rules.in_order.is_none()
             && b.home_ledger.views.must_deliver(to.local_topic(), self.now);
         if must_deliver && stats.depth > 0 && self.waits_with_credit(b, to.local_topic(), stats) {

@@ -266,7 +266,7 @@ impl World<'_> {
         to: Subscription,
         message: Delivered,
     ) -> Result {
-        let is_calm = self.quiet_since == 0 && !b.plan.has_requests() && !b.may_be_out_of_reach;
+        let is_calm = self.is_calm_since(b, self.now.saturating_sub(nanos(b.plan.msg_timeout)));
         // A replay takes messages back that have not timed out.
         if !is_calm || b.replays.interrupts(message.number, to.channel) {
             return Ok(());

@@ -65,7 +65,7 @@ impl World<'_> {
             b.counters.dead_letters += finished.len() as u64;
             b.ledger.note_dead_letters(local, &finished);
             for letter in &finished {
-                b.note_letter(index, letter)?;
+                b.note_letter(index, letter, self.now)?;
                 let channel = names::channel_number(&letter.channel);
                 if let Some((number, channel)) = number(&letter.message.body).zip(channel) {
                     self.died_of_itself(b, index, number, channel)?;

@@ -122,6 +122,11 @@ impl World<'_> {
             Step::Wait(time) => {
                 return Ok(now >= self.operated().operator.step_began() + nanos(time));
             }
+            Step::NoteStopsInTurn => {
+                if let Some(workers) = &mut self.operated().workers {
+                    workers.note_stops_in_turn(now);
+                }
+            }
             Step::NoteOutage { begins } => {
                 if let Some(workers) = &mut self.operated().workers {
                     workers.note_outage(now, begins);

@@ -83,6 +83,7 @@ impl World<'_> {
             number: message.number,
             known_finished: &known_finished,
             is_calm,
+            calm_since: self.is_calm_since(b, self.now).then(|| self.recovered_at()),
             // A replay of an incomplete replica includes all records that arrive later.
             is_replayed: b.replays.interrupts(message.number, channel),
             now: Timestamp { wall: now.wall, run: self.now },

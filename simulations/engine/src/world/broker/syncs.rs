@@ -6,6 +6,7 @@ use std::time::Duration;
 use grapevine_executor::{Executor, Host as _};
 use grapevine_replication::Output;
 
+use super::incarnations::SYNC_TIMEOUT;
 use super::{BrokerEvent, Result};
 use crate::broker::homes::HANGING_TOPIC;
 use crate::broker::{Brokers, names};
@@ -134,14 +135,9 @@ impl World<'_> {
         });
     }
 
-    /// Whether publishers have asked for no syncs, and nothing has happened that needs any.
-    fn is_ordinary_day(&self, b: &Brokers) -> bool {
-        b.is_replicated()
-            && !b.is_fsync()
-            && b.named.is_none()
-            && self.quiet_since == 0
-            && !b.plan.has_requests()
-            && !b.may_be_out_of_reach
+    /// Whether publishers have asked for no syncs.
+    fn is_ordinary_day(b: &Brokers) -> bool {
+        b.is_replicated() && !b.is_fsync() && b.named.is_none() && !b.plan.has_requests()
     }
 
     /// R17: checks a publish that gets its `OK` now, and has waited for it `since` then.
@@ -157,7 +153,8 @@ impl World<'_> {
             && b.plan.disk_delay.is_zero()
             && self.plan.link.delay == Link::LAN.delay;
         let waited = self.now - since;
-        if !is_measurable || !self.is_ordinary_day(b) || waited < nanos(sync_time) {
+        let is_ordinary = Self::is_ordinary_day(b) && self.is_calm_since(b, since);
+        if !is_measurable || !is_ordinary || waited < nanos(sync_time) {
             return Ok(());
         }
         // Another writer's chapter of the topic holds it up too, where it has a replica.
@@ -171,13 +168,13 @@ impl World<'_> {
 
     /// R18: checks the syncs of a node in the last `-sync-timeout`.
     pub(super) fn has_few_syncs(&self, b: &mut Brokers, index: usize) -> Result {
-        if !self.is_ordinary_day(b) {
+        if !Self::is_ordinary_day(b) {
             return Ok(());
         }
+        let is_calm = self.is_calm_since(b, self.now.saturating_sub(nanos(SYNC_TIMEOUT)));
         let host = &mut b.hosts[index];
-        let Some((folder, syncs)) = host.syncs.count(host.store.syncs_by_folder()) else {
-            return Ok(());
-        };
+        let busy = host.syncs.count(host.store.syncs_by_folder());
+        let Some((folder, syncs)) = busy.filter(|_| is_calm) else { return Ok(()) };
         Err(violation("R18", "few-syncs", index, format!("folder={folder} syncs={syncs}")))
     }
 }

@@ -1,0 +1,79 @@
+//! Waits, after a stop of the whole cluster, for the nodes that have stopped after this one.
+//!
+//! Only they know which jobs have run in between. A primary that lacks this takes those jobs for
+//! undelivered, and `message_ttl` or `drop_oldest` drops them for good. In other topics it only
+//! delivers them early or twice, so these fail over as usual.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
+use grapevine_protocol::TopicName;
+
+use super::Replicator;
+use crate::chapter::Chapter;
+
+/// The nodes that went on running when this one stopped, and that it has not reached since.
+#[derive(Debug, Default)]
+pub(super) struct RemainingNodes {
+    /// The epoch of each at that time.
+    epochs: BTreeMap<NodeId, u64>,
+    /// The topics whose failovers wait for them.
+    topics: BTreeSet<TopicName>,
+}
+
+impl RemainingNodes {
+    /// Notes a stream to the process of `node` with this epoch.
+    pub(super) fn note_reached(&mut self, node: NodeId, epoch: u64) {
+        // A process that has run all the time shows that this was a restart of one node. Waiting
+        // for the others would hold up the failover of one that has died meanwhile.
+        if self.epochs.remove(&node) == Some(epoch) {
+            self.epochs.clear();
+        }
+    }
+}
+
+impl Replicator {
+    /// The nodes that the next start must wait for, each with its epoch.
+    pub fn remaining_nodes(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        let all = self.remaining.epochs.iter().map(|(node, epoch)| (*node, *epoch));
+        all.filter(|(node, _)| self.expects(*node))
+    }
+
+    /// Takes the [remaining nodes](Self::remaining_nodes) of the last process.
+    pub fn restore_remaining_nodes(&mut self, epochs: BTreeMap<NodeId, u64>) {
+        self.remaining.epochs = epochs;
+    }
+
+    /// Adds the nodes that go on running. Call this at the end of a stop.
+    pub fn note_remaining_nodes(&mut self) {
+        // Without a replica there is nothing to take over.
+        if self.replicas.iter().next().is_none() {
+            return;
+        }
+        for (&node, stream) in &self.streams {
+            if !stream.is_leaving || self.liveness.is_draining(node) {
+                self.remaining.epochs.insert(node, stream.epoch);
+            }
+        }
+    }
+
+    /// Says in which topics a policy may drop messages. Call this after the replicas were loaded.
+    pub fn set_dropping_topics(&mut self, may_drop: impl Fn(&TopicName) -> bool) {
+        if self.remaining.epochs.is_empty() {
+            return;
+        }
+        let topics = self.replicas.iter().map(|(chapter, _)| &chapter.topic);
+        self.remaining.topics = topics.filter(|topic| may_drop(topic)).cloned().collect();
+    }
+
+    /// Whether the failover of a chapter must wait for a node that has stopped after this one.
+    pub(super) fn awaits_remaining_node(&self, chapter: &Chapter) -> bool {
+        mutant!(FailsOverBeforeLaterStoppedNodes, return false);
+        let replica = &self.replicas[chapter];
+        self.remaining.topics.contains(&chapter.topic)
+            && replica.was_found_on_disk()
+            && replica.term().primary != self.me
+            && self.remaining_nodes().next().is_some()
+    }
+}
