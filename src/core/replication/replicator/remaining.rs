@@ -77,3 +77,57 @@ impl Replicator {
             && self.remaining_nodes().next().is_some()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use grapevine_protocol::Moment;
+    use grapevine_storage::{Position, Ranges, Reader};
+
+    use super::*;
+    use crate::{ChapterState, Config, Input, Role, Term};
+
+    const ME: NodeId = NodeId(1);
+    const PRIMARY: NodeId = NodeId(2);
+    const THIRD: NodeId = NodeId(3);
+
+    /// Whether a node that has stopped before the two others takes a chapter over, after `input`.
+    fn takes_over(may_drop: bool, input: Input<'_>) -> bool {
+        let mut core = Replicator::new(ME, 2, Config::default());
+        core.restore_remaining_nodes(BTreeMap::from([(PRIMARY, 1), (THIRD, 1)]));
+        let topic = TopicName::new("t").unwrap();
+        let chapter = Chapter { topic, writer: ME, epoch: 1, number: 1 };
+        let term = Term { number: 1, primary: PRIMARY, epoch: 1 };
+        let mut state = ChapterState { factor: 2, term, ..ChapterState::default() };
+        state.channels.insert(Reader::decode("c").unwrap(), Ranges::new());
+        let end = Position { seq: 3, offset: 120 };
+        let found = Input::Found { chapter: chapter.clone(), state, end, is_stale: false };
+        core.handle(Moment(0), found);
+        core.set_dropping_topics(|_| may_drop);
+
+        core.handle(Moment(0), Input::Members(Vec::new()));
+        core.handle(Moment(0), input);
+        for second in 0..100 {
+            core.handle(Moment(0) + Duration::from_secs(second), Input::Wake);
+        }
+        core.state(&chapter).is_some_and(|(_, role)| role != Role::Secondary)
+    }
+
+    #[test]
+    fn only_a_topic_that_may_drop_jobs_waits() {
+        assert!(!takes_over(true, Input::Wake));
+        assert!(takes_over(false, Input::Wake));
+    }
+
+    #[test]
+    fn a_node_that_has_run_all_the_time_ends_the_wait_and_a_restarted_one_does_not() {
+        assert!(takes_over(true, Input::StreamOpened { node: THIRD, epoch: 1 }));
+        assert!(!takes_over(true, Input::StreamOpened { node: THIRD, epoch: 2 }));
+    }
+
+    #[test]
+    fn an_operator_can_give_the_primary_up() {
+        assert!(takes_over(true, Input::Dead(PRIMARY)));
+    }
+}
