@@ -4,7 +4,8 @@
 //! undelivered, and `message_ttl` or `drop_oldest` drops them for good. In other topics it only
 //! delivers them early or twice, so these fail over as usual.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::fmt;
 
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
@@ -14,12 +15,20 @@ use super::Replicator;
 use crate::chapter::Chapter;
 
 /// The nodes that went on running when this one stopped, and that it has not reached since.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct RemainingNodes {
     /// The epoch of each at that time.
     epochs: BTreeMap<NodeId, u64>,
-    /// The topics whose failovers wait for them.
-    topics: BTreeSet<TopicName>,
+    /// Selects the topics whose failovers wait for them.
+    may_drop: Option<Box<TopicFilter>>,
+}
+
+type TopicFilter = dyn Fn(&TopicName) -> bool + Send;
+
+impl fmt::Debug for RemainingNodes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.epochs.fmt(f)
+    }
 }
 
 impl RemainingNodes {
@@ -47,10 +56,6 @@ impl Replicator {
 
     /// Adds the nodes that go on running. Call this at the end of a stop.
     pub fn note_remaining_nodes(&mut self) {
-        // Without a replica there is nothing to take over.
-        if self.replicas.iter().next().is_none() {
-            return;
-        }
         for (&node, stream) in &self.streams {
             if !stream.is_leaving || self.liveness.is_draining(node) {
                 self.remaining.epochs.insert(node, stream.epoch);
@@ -58,23 +63,22 @@ impl Replicator {
         }
     }
 
-    /// Says in which topics a policy may drop messages. Call this after the replicas were loaded.
-    pub fn set_dropping_topics(&mut self, may_drop: impl Fn(&TopicName) -> bool) {
-        if self.remaining.epochs.is_empty() {
-            return;
-        }
-        let topics = self.replicas.iter().map(|(chapter, _)| &chapter.topic);
-        self.remaining.topics = topics.filter(|topic| may_drop(topic)).cloned().collect();
+    /// Says in which topics a policy may drop messages.
+    pub fn set_dropping_topics(&mut self, may_drop: impl Fn(&TopicName) -> bool + Send + 'static) {
+        self.remaining.may_drop = Some(Box::new(may_drop));
     }
 
     /// Whether the failover of a chapter must wait for a node that has stopped after this one.
     pub(super) fn awaits_remaining_node(&self, chapter: &Chapter) -> bool {
         mutant!(FailsOverBeforeLaterStoppedNodes, return false);
-        let replica = &self.replicas[chapter];
-        self.remaining.topics.contains(&chapter.topic)
-            && replica.was_found_on_disk()
-            && replica.term().primary != self.me
+        // Even if this node was the last primary that it knows of, another replica may have taken
+        // the chapter over since.
+        let state = self.replicas[chapter].state();
+        let is_only_here = state.replica_nodes.iter().all(|&node| node == self.me)
+            || state.factor == 1 && state.term.primary == self.me;
+        !is_only_here
             && self.remaining_nodes().next().is_some()
+            && self.remaining.may_drop.as_ref().is_some_and(|may_drop| may_drop(&chapter.topic))
     }
 }
 
@@ -100,11 +104,12 @@ mod tests {
         let chapter = Chapter { topic, writer: ME, epoch: 1, number: 1 };
         let term = Term { number: 1, primary: PRIMARY, epoch: 1 };
         let mut state = ChapterState { factor: 2, term, ..ChapterState::default() };
+        state.replica_nodes.extend([ME, PRIMARY]);
         state.channels.insert(Reader::decode("c").unwrap(), Ranges::new());
         let end = Position { seq: 3, offset: 120 };
         let found = Input::Found { chapter: chapter.clone(), state, end, is_stale: false };
         core.handle(Moment(0), found);
-        core.set_dropping_topics(|_| may_drop);
+        core.set_dropping_topics(move |_| may_drop);
 
         core.handle(Moment(0), Input::Members(Vec::new()));
         core.handle(Moment(0), input);
