@@ -112,8 +112,8 @@ pub(crate) struct WorkerLedger {
     letters: Vec<DeadLetter>,
     requests: Requests,
     faults: Faults,
-    /// The jobs that a node has handed to a connection. A gateway may have sent them back unseen.
-    pulled: BTreeSet<(u64, u32)>,
+    /// When a node has last handed each job to a connection. A gateway may send it back unseen.
+    pulled: BTreeMap<(u64, u32), u64>,
     /// The message that was first delivered with each id, and the ids that several messages have.
     numbers: BTreeMap<u64, u64>,
     shared_ids: BTreeSet<u64>,
@@ -130,7 +130,7 @@ impl WorkerLedger {
             letters: Vec::new(),
             requests: Requests::default(),
             faults: Faults::default(),
-            pulled: BTreeSet::new(),
+            pulled: BTreeMap::new(),
             numbers: BTreeMap::new(),
             shared_ids: BTreeSet::new(),
         }

@@ -97,7 +97,9 @@ impl WorkerLedger {
         let has_run_elsewhere = history.is_finished && self.faults.has_stood_still(node, began_at);
         let is_replayed =
             self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
-        if (began_at > at || has_run_elsewhere) && !is_replayed {
+        // A frozen gateway may pass on a delivery that had timed out before the cancellation.
+        let is_sent_later = self.pulled.get(&(number, channel)).is_some_and(|sent| *sent > at);
+        if (began_at > at && is_sent_later || has_run_elsewhere) && !is_replayed {
             return cancelled.broken(STAYS_CANCELLED, "has-run=true");
         }
         Ok(())

@@ -91,7 +91,7 @@ impl WorkerLedger {
         let may_be_read_ahead = self.policies.iter().any(|rules| rules.in_order.is_some());
         published.delay == Duration::ZERO
             && !may_be_read_ahead
-            && !self.pulled.contains(&(number, channel))
+            && !self.pulled.contains_key(&(number, channel))
             && self.jobs.get(&(number, channel)).is_none_or(|job| job.returned_at.is_none())
             && !self.requests.may_replay(channel, published.last_stored_at, published.sent_at)
     }
@@ -115,7 +115,7 @@ impl WorkerLedger {
     ) -> Result<(), Violation> {
         let number = message.number;
         let is_new = self.is_new(number, channel);
-        self.pulled.insert((number, channel));
+        self.pulled.insert((number, channel), now);
         let ttls = Option::<Vec<_>>::from_iter(self.policies.iter().map(|rules| rules.message_ttl));
         let Some(ttl) = ttls.and_then(|all| all.into_iter().max()).filter(|_| is_new) else {
             return Ok(());
