@@ -124,11 +124,8 @@ impl<H: Host> Executor<'_, H> {
             host.ids().raise(replica.with_log(|log| Ok(log.highest_found_id()))?);
         }
         self.places().set(chapter, Place::Replica(replica));
-        // If no other node has a replica, none can have finished the chapter. What a drain leaves
-        // behind at another node is no replica.
-        let is_only_here = state.replica_nodes.iter().all(|&node| node == me)
-            || state.factor == 1 && state.term.primary == me;
-        let is_stale = is_stale && !is_only_here && !mutant!(DeliversOldReplicas);
+        // If no other node has a replica, none can have finished the chapter.
+        let is_stale = is_stale && !state.is_only_at(me) && !mutant!(DeliversOldReplicas);
         let must_assume = state.lacks_channels() && chapter.writer == me;
         self.submit(Input::Found { chapter: chapter.clone(), state, end, is_stale });
         self.load_progress(chapter)?;

@@ -105,6 +105,12 @@ pub struct ChapterState {
 }
 
 impl ChapterState {
+    /// Whether no other node has a replica. What a drain leaves behind at another node is none.
+    pub fn is_only_at(&self, node: NodeId) -> bool {
+        self.replica_nodes.iter().all(|&it| it == node)
+            || self.factor == 1 && self.term.primary == node
+    }
+
     /// What node `me` assumes about a chapter whose state file is missing or damaged. Other nodes
     /// may add the rest. `factor` is the topic's replication factor.
     pub fn assumed(chapter: &Chapter, me: NodeId, factor: u8) -> Self {

@@ -73,10 +73,7 @@ impl Replicator {
         mutant!(FailsOverBeforeLaterStoppedNodes, return false);
         // Even if this node was the last primary that it knows of, another replica may have taken
         // the chapter over since.
-        let state = self.replicas[chapter].state();
-        let is_only_here = state.replica_nodes.iter().all(|&node| node == self.me)
-            || state.factor == 1 && state.term.primary == self.me;
-        !is_only_here
+        !self.replicas[chapter].state().is_only_at(self.me)
             && self.remaining_nodes().next().is_some()
             && self.remaining.may_drop.as_ref().is_some_and(|may_drop| may_drop(&chapter.topic))
     }
