@@ -79,6 +79,7 @@ impl Replicator {
     /// Handles a frame with the attempts of another node.
     pub(super) fn receive_attempts(
         &mut self,
+        from: NodeId,
         chapter: &Chapter,
         channel: &str,
         prior_attempts: Vec<WireAttempt>,
@@ -93,15 +94,17 @@ impl Replicator {
                 .into_iter()
                 .map(|WireAttempt { seq, attempts, due }| (seq, Attempt { attempts, due })),
         );
-        match replica.role() {
-            Role::Secondary => {}
+        match (replica.role(), replica.handed_over_by()) {
+            (Role::Secondary, _) => {}
+            // A third node may report the handover before the primary's last frames have arrived.
+            (Role::Candidate, Some(last_primary)) if last_primary == from => {}
             // These come from other replicas, which may have been away for longer than this one.
-            Role::Candidate if !replica.is_taking_handover() => {
+            (Role::Candidate, None) => {
                 let known = replica.prior_attempts().get(&channel);
                 prior_attempts.retain(|seq, it| it.is_after(known.and_then(|all| all.get(seq))));
             }
-            // The last primary has sent all attempts before the handover.
-            Role::Candidate | Role::Primary => return Ok(()),
+            // No other replica knows more than the primary that hands the chapter over.
+            (Role::Candidate, Some(_)) | (Role::Primary, _) => return Ok(()),
         }
         replica.join_attempts(&channel, prior_attempts);
         Ok(())

@@ -341,6 +341,62 @@ fn the_next_primary_knows_the_attempts_of_messages() {
     assert_eq!(delivered.unwrap()[&channel], due_at(2_000));
 }
 
+/// The frames that a node sends next.
+fn frames_of(core: &mut Replicator) -> Vec<Vec<u8>> {
+    let outputs = std::iter::from_fn(|| core.poll().map(Output::into_work));
+    let frames = outputs.filter_map(|output| match output {
+        Output::Send { frame, .. } => Some(frame),
+        _ => None,
+    });
+    frames.collect()
+}
+
+impl Pair {
+    /// Gives the writer the attempts of a failed job, which the replica does not know yet.
+    fn fail_job(&mut self) -> (ChannelName, PriorAttempts) {
+        let channel = ChannelName::new("c").unwrap();
+        let failed = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
+        let (chapter, prior_attempts) = (&self.chapter, failed.clone());
+        self.writer.handle(NOW, Input::Attempts { chapter, channel: &channel, prior_attempts });
+        (channel, failed)
+    }
+
+    /// Passes the replica's frames to the writer, and the answers back.
+    fn exchange_frames(&mut self) {
+        for frame in frames_of(&mut self.replica) {
+            self.writer.handle(NOW, Input::Frame { from: REPLICA, bytes: &frame });
+        }
+        for frame in frames_of(&mut self.writer) {
+            self.replica.handle(NOW, Input::Frame { from: WRITER, bytes: &frame });
+        }
+    }
+}
+
+#[test]
+fn a_failover_does_not_take_the_answer_to_an_earlier_question_for_its_own() {
+    let mut pair = Pair::with_records(3);
+    let (channel, failed) = pair.fail_job();
+    pair.replica.send_status(NOW, WRITER, &pair.chapter, StatusKind::Ask);
+    pair.replica.begin_term(NOW, &pair.chapter, "the test says so");
+    pair.exchange_frames();
+
+    let replica = &pair.replica.replicas[&pair.chapter];
+    assert!(replica.is_primary());
+    assert_eq!(replica.prior_attempts().get(&channel), Some(&failed));
+}
+
+#[test]
+fn a_handover_keeps_the_attempts_if_a_third_node_reports_it_first() {
+    let mut pair = Pair::with_records(3);
+    let (channel, failed) = pair.fail_job();
+    pair.writer.hand_over_to(NOW, &pair.chapter, REPLICA, "the test says so");
+    let state = pair.writer.state(&pair.chapter).unwrap().0.clone();
+    pair.replica.join(NOW, NodeId(3), &pair.chapter, Some(state));
+    pair.exchange_frames();
+
+    assert_eq!(pair.replica.replicas[&pair.chapter].prior_attempts().get(&channel), Some(&failed));
+}
+
 #[test]
 fn a_surplus_replica_stays_until_the_primary_has_stored_the_attempts() {
     let mut pair = Pair::with_records(3);

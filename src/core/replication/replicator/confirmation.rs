@@ -258,8 +258,8 @@ impl Replicator {
             }
 
             let replica = self.replicas.get(chapter);
-            let has_taken_over =
-                replica.is_some_and(|it| it.term().primary == self.me && !it.is_taking_handover());
+            let has_taken_over = replica
+                .is_some_and(|it| it.term().primary == self.me && it.handed_over_by().is_none());
             if has_taken_over {
                 decision!(self.me, "chapter {chapter}: tells {node} that it has taken over");
             }

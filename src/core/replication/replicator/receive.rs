@@ -208,7 +208,7 @@ impl Replicator {
             Payload::Stored { end } => self.receive_stored(now, sender, &chapter, end.into()),
             Payload::Full { end } => self.receive_full(now, sender, &chapter, end.into()),
             Payload::Attempts { channel, prior_attempts } => {
-                self.receive_attempts(&chapter, channel, prior_attempts)?
+                self.receive_attempts(sender.from, &chapter, channel, prior_attempts)?
             }
             Payload::Setting { .. }
             | Payload::FactorSetting { .. }
@@ -538,7 +538,7 @@ impl Replicator {
             );
             self.metrics.handovers += u64::from(is_mine);
             if is_mine {
-                self.replicas[chapter].note_handed_over();
+                self.replicas[chapter].note_handed_over(before.primary);
                 self.save(chapter, false); // see `hand_over_to`
                 self.become_candidate(now, chapter);
             } else {

@@ -83,6 +83,7 @@ impl Replicator {
             && let Some(stream) = self.streams.get_mut(&to)
         {
             stream.asked_since.get_or_insert(now);
+            self.replicas[chapter].note_question(to);
         }
         self.replicate(now, chapter, to);
     }

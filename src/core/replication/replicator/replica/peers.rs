@@ -58,6 +58,8 @@ pub(super) struct Peer {
     awaits_end: bool,
     /// Whether the node was asked for its end since it became the target.
     is_asked_as_target: bool,
+    /// How many questions the node has yet to answer.
+    open_questions: u32,
 }
 
 impl Peer {
@@ -148,6 +150,12 @@ impl Replica {
         self.peers.entry(node).or_default()
     }
 
+    /// Notes that `node` is asked for its status.
+    pub(crate) fn note_question(&mut self, node: NodeId) {
+        let peer = self.peer(node);
+        peer.open_questions = peer.open_questions.saturating_add(1);
+    }
+
     pub(crate) fn note_status(&mut self, now: Moment, sender: FrameSender, status: Status) {
         let Status { kind, end, finished } = status;
         let peer = self.peer(sender.from);
@@ -155,7 +163,14 @@ impl Replica {
         peer.ends_at(end, now);
         match kind {
             StatusKind::Keep => peer.is_dropping = false,
-            StatusKind::Answer => self.note_answer(sender.from),
+            StatusKind::Answer => {
+                peer.open_questions = peer.open_questions.saturating_sub(1);
+                // An earlier question may be from before this term. The node sends its attempts
+                // only with the answer to one that has the term.
+                if peer.open_questions == 0 {
+                    self.note_answer(sender.from);
+                }
+            }
             StatusKind::Update | StatusKind::Ask | StatusKind::Drop => {}
         }
         self.note_remote_end(end.seq);
@@ -173,6 +188,7 @@ impl Replica {
         peer.is_dropping = false;
         peer.is_compared = false;
         peer.sent_version = 0;
+        peer.open_questions = 0;
         if !mutant!(NewReplicaLacksAttempts) {
             // The attempts have gone with the replica, so a new one needs all of them.
             peer.knows_attempts = false;

@@ -40,8 +40,9 @@ pub(super) struct RoleState {
     vacant_term: Option<Term>,
     /// Since when this node, the writer, wants to be the primary again.
     failback_since: Option<Moment>,
-    /// The last term in which a running primary has handed the chapter over to this process.
-    handed_over_in: Option<Term>,
+    /// The last term in which a running primary has handed the chapter over to this process, and
+    /// that primary.
+    handed_over_in: Option<(Term, NodeId)>,
     /// Whether another node has told this process of a channel or a replay.
     has_new_readers: bool,
     /// The earliest time to start the delivery after a failure.
@@ -193,9 +194,10 @@ impl Replica {
         self.role.handed_over_in.is_some()
     }
 
-    /// Whether the present term has begun with such a handover.
-    pub(crate) fn is_taking_handover(&self) -> bool {
-        self.role.handed_over_in == Some(self.term())
+    /// The last primary, if the present term has begun with such a handover.
+    pub(crate) fn handed_over_by(&self) -> Option<NodeId> {
+        let (term, by) = self.role.handed_over_in?;
+        (term == self.term()).then_some(by)
     }
 
     /// Whether another node has listed a channel or begun a replay that this one's files lack.
@@ -209,8 +211,8 @@ impl Replica {
         self.role.has_new_readers |= names.any(|name| !self.state.channels.contains_key(name));
     }
 
-    pub(crate) const fn note_handed_over(&mut self) {
-        self.role.handed_over_in = Some(self.term());
+    pub(crate) const fn note_handed_over(&mut self, by: NodeId) {
+        self.role.handed_over_in = Some((self.term(), by));
     }
 }
 
