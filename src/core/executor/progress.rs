@@ -39,6 +39,10 @@ impl<H: Host> Executor<'_, H> {
             self.change(&topic, |_, _, _| ());
         }
         self.save_remaining_nodes();
+        let saves = self.host().replicator().last_saves();
+        for save in saves {
+            self.queue_bookkeeping(save);
+        }
         let chapters = self.host().replicator().chapters_with_unsynced_progress();
         for chapter in chapters {
             self.queue_bookkeeping(Output::SaveProgress { chapter, is_durable: true });

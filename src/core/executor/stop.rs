@@ -258,7 +258,6 @@ impl Stop {
                 return StopStep::WaitUntil(now + POLL_PERIOD);
             }
             executor.end_leases();
-            executor.host().replicator().save_at_end_of_stop();
             executor.host().replicator().note_remaining_nodes();
             executor.host().wake_driver();
             self.phase = Phase::Reporting { until: now + REPORT_TIME_MAX };

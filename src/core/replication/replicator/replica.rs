@@ -380,12 +380,15 @@ impl Replica {
 
     /// When a round last saved the state, if a round must save it again.
     pub(crate) fn unsaved_since(&self) -> Option<Moment> {
-        mutant!(SkipsRecordsBeforeCheckpoint && self.role() == Role::Secondary, return None);
-        if self.state_file.has(self.version) || self.state_file.is_refused() || self.is_stale() {
-            return None;
-        }
         // A slow disk gets fewer saves, and not a queue of them.
-        (!self.state_file.is_being_saved()).then_some(self.progress_saved)
+        let is_due = self.has_unsaved_state() && !self.state_file.is_being_saved();
+        is_due.then_some(self.progress_saved)
+    }
+
+    /// Whether the state has changed since its last save began, and can be saved.
+    pub(crate) fn has_unsaved_state(&self) -> bool {
+        mutant!(SkipsRecordsBeforeCheckpoint && self.role() == Role::Secondary, return false);
+        !self.state_file.has(self.version) && !self.state_file.is_refused() && !self.is_stale()
     }
 
     /// Notes that a round saves the state, so that other replicas come first in the next one.

@@ -165,13 +165,12 @@ impl Replicator {
         }
     }
 
-    /// Saves all other progress in the background, at the end of a stop. If the primary stops too
-    /// and starts late, this node would otherwise deliver the finished messages again.
-    pub fn save_at_end_of_stop(&mut self) {
-        let unsaved = self.active_replicas().filter(|(_, it)| it.unsaved_since().is_some());
-        for chapter in Vec::from_iter(unsaved.map(|(chapter, _)| chapter.clone())) {
-            self.save_in_background(&chapter, SavePurpose::Change, false);
-        }
+    /// The saves of all other progress, for a process that ends. If the primary stops too and starts
+    /// late, this node would otherwise deliver the finished messages again.
+    pub fn last_saves(&mut self) -> Vec<Output> {
+        let unsaved = self.active_replicas().filter(|(_, it)| it.has_unsaved_state());
+        let chapters = Vec::from_iter(unsaved.map(|(chapter, _)| chapter.clone()));
+        chapters.iter().map(|it| self.begin_save(it, SavePurpose::Change, false)).collect()
     }
 
     /// Handles the end of the save with this `version`.
