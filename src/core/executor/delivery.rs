@@ -14,7 +14,9 @@ use grapevine_protocol::TopicName;
 use grapevine_replication::{
     Aspect, Chapter, ChapterState, Entry, Input, PauseScope, Queue, Report, Value,
 };
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, PROGRESS_FILE, Position, Ranges, Reader};
+use grapevine_storage::{
+    CHAPTER_STATE_FILE, Disk as _, Finished, PROGRESS_FILE, Position, Ranges, Reader,
+};
 use tracing::{error, info, warn};
 
 use crate::host::DiskOf;
@@ -151,7 +153,9 @@ impl<H: Host> Executor<'_, H> {
             // And a replay needs a channel that has finished the chapter.
             self.host().create_known_channels(&topic);
         }
+        let finished_before = known.channels.clone();
         let messages = self.attach(chapter, &topic, known)?;
+        self.apply_finished_since(chapter, &finished_before);
 
         let factor = self.host().replica_target(&chapter.topic).factor;
         self.host().replicator().raise_factor(self.host().now().mono, &chapter.topic, factor);
@@ -163,6 +167,19 @@ impl<H: Host> Executor<'_, H> {
             self.host().messages_arrived(topic);
         }
         Ok(())
+    }
+
+    /// Drops the records that were finished while their chapter was being attached. An emptying on
+    /// another thread finishes them in the replicator, and does not find them in the topic yet.
+    fn apply_finished_since(self, chapter: &Chapter, before: &Finished) {
+        let mut since = self.host().replicator().finished(chapter).cloned().unwrap_or_default();
+        since.retain(|reader, done| {
+            *done = before.get(reader).map_or_else(Ranges::new, |it| done.without(it));
+            !done.is_empty()
+        });
+        if !since.is_empty() {
+            self.apply_updates(chapter, &since);
+        }
     }
 
     /// Tells all nodes that a deletion at another one does not cover the chapters that this one

@@ -225,6 +225,10 @@ impl<H: Host> Executor<'_, H> {
                 let mut core = topic.stored().lock();
                 match core.chapter(chapter.name()) {
                     Some((_, LogRole::Demoted)) => covered(core.log_of(chapter.name())?),
+                    // The chapter is on its way into or out of the topic, which would miss it.
+                    None if cutoff.covers_all() => {
+                        Ok(self.host().replicator().end(chapter).map_or(0, |end| end.seq))
+                    }
                     Some((_, LogRole::Primary | LogRole::LocalOnly)) | None => Ok(0),
                 }
             }

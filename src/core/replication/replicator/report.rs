@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
-use grapevine_storage::Finished;
+use grapevine_storage::{Finished, Position};
 
 use super::Replicator;
 use super::capacities::As;
@@ -257,6 +257,11 @@ impl Replicator {
     /// The state of a chapter, and what this node does with it; `None` without a replica.
     pub fn state(&self, chapter: &Chapter) -> Option<(&ChapterState, Role)> {
         self.replicas.get(chapter).map(|replica| (replica.state(), replica.role()))
+    }
+
+    /// Where the log of this node's replica ends.
+    pub fn end(&self, chapter: &Chapter) -> Option<Position> {
+        self.replicas.get(chapter).map(Replica::end)
     }
 
     /// Whether no channel needs a record of this node's replica.
