@@ -40,6 +40,11 @@ impl LeaseTable {
                 joined.join(&lease);
                 (joined, if Some(joined) == known { Merged::Known } else { Merged::Changed })
             }
+            // This state may be for another message with the same id. Without its timestamp it
+            // would fit both, and its answer would finish the wrong one.
+            Some(known) if known.timestamp().is_some() && lease.timestamp().is_none() => {
+                return Merged::Known;
+            }
             // The message has been delivered again since.
             Some(known) if known.latest_deadline() > lease.latest_deadline() => {
                 return Merged::Known;
@@ -121,6 +126,12 @@ mod tests {
     fn the_answer_to_an_earlier_delivery_does_not_end_a_later_one() {
         assert_eq!(after(&[lease(5), finished(0)], 5), Some(lease(5)));
         assert_eq!(after(&[finished(0), lease(5)], 5), Some(lease(5)));
+    }
+
+    #[test]
+    fn an_answer_without_a_timestamp_does_not_replace_the_lease_of_another_delivery() {
+        let running = lease(0).with_timestamp(Some(1));
+        assert_eq!(after(&[running, finished(5)], 5), Some(running));
     }
 
     #[test]

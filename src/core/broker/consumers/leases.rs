@@ -20,8 +20,10 @@ impl Consumers {
         let consumer = self.consumers.get(&entry.consumer)?;
         let id = entry.pending.id;
         let receipt = consumer.signal.receipt(id);
-        // A message gets one lease at a time, so the time tells them apart.
-        let (serial, timeout) = receipt.unwrap_or((now.wall as u32, consumer.msg_timeout));
+        // A message gets one lease at a time, so its age tells them apart. It also differs from
+        // the age of another message with this id, which may move at the same moment.
+        let age = now.wall.wrapping_sub(entry.pending.timestamp);
+        let (serial, timeout) = receipt.unwrap_or((age as u32, consumer.msg_timeout));
         let deadlines = Deadlines::new(entry.deadline, entry.delivered_at + timeout_max, timeout);
         let is_direct = receipt.is_none() && consumer.worker_state.is_none();
         let owner = if is_direct { Owner::Here } else { Owner::Unknown };
