@@ -121,7 +121,12 @@ fn a_deferred_message_in_a_long_chapter_stays_deferred_after_a_failover_and_a_re
     first.post_ok("/pub?topic=t&defer=3000000", b"late");
     first.post_ok("/pub?topic=t", b"last");
     first.kill();
-    heir.wait_for_stat("t", "c", "depth", 12);
+    // The deferred one counts as waiting, unless the first node has had the time to report it.
+    eventually("the failover", || {
+        let channel = &heir.get("/stats?format=json&topic=t").json()["topics"][0]["channels"][0];
+        let count = |field: &str| channel[field].as_u64().unwrap_or(0);
+        count("depth") + count("deferred_count") == 12
+    });
     heir.restart();
     assert_eq!(take(heir, "c", 11), [vec![body.as_str(); 10], vec!["last"]].concat());
     heir.wait_for_stat("t", "c", "deferred_count", 1);
