@@ -150,13 +150,17 @@ impl WorkerLedger {
     }
 
     pub(crate) fn requested(&mut self, channel: Option<u32>, effect: Effect, now: u64) {
-        self.requests.add(now, channel, effect);
+        self.requests.add(now, channel, effect, self.faults.is_in_outage());
     }
 
     /// Notes a crash or a partition, which `lasts` so long. It may repeat the jobs of that time,
     /// and take back their last attempts.
     pub(crate) fn note_fault(&mut self, now: u64, lasts: Option<Duration>) {
         self.faults.add(now, lasts);
+    }
+
+    pub(crate) fn note_lost_machine(&mut self, now: u64) {
+        self.faults.add_lost_machine(now);
     }
 
     /// Notes that all nodes begin to stop, or with `false` that they run again.
@@ -230,7 +234,8 @@ impl WorkerLedger {
         if now + SKEW_NS_MAX < due && job.returned_at.is_none() {
             return broken(NOT_EARLY, early(due));
         }
-        if history.is_cancelled && !is_replayed {
+        // A node that was down at the cancellation may start on the other side of a partition.
+        if history.is_cancelled && !is_replayed && !self.faults.is_split(now) {
             return broken(STAYS_CANCELLED, format!("attempts={attempts}"));
         }
         if is_touched {
@@ -360,7 +365,10 @@ impl WorkerLedger {
                 let job = self.jobs.get(&(number, channel)).unwrap_or(&unseen);
                 let may_be_dropped =
                     self.may_be_dropped_on_request(number, channel) || self.may_expire(job);
-                if !job.has_ended && !may_be_dropped && !is_waiting(number, channel) {
+                // A real node keeps a returned dead letter until its copy has its replicas.
+                let is_letter =
+                    job.returned_at.is_some_and(|at| self.faults.is_just_before_lost_machine(at));
+                if !job.has_ended && !is_letter && !may_be_dropped && !is_waiting(number, channel) {
                     let is_returned = job.returned_at.is_some();
                     let what =
                         format!("channel=c{channel} message={number} returned={is_returned}");

@@ -38,7 +38,7 @@ pub(crate) struct Session {
     table: InFlightTable,
     legs: BTreeMap<u32, OpenLeg>,
     /// For the ledgers: where each message with a lease came from, and its number, by id.
-    origins: BTreeMap<u64, (Subscription, u64)>,
+    origins: BTreeMap<(u64, Option<i64>), (Subscription, u64)>,
     /// The consumer's RDY.
     ready: u64,
     is_closing: bool,
@@ -161,8 +161,8 @@ impl Session {
         leg.map(|leg| leg as u32)
     }
 
-    pub(crate) fn note_origin(&mut self, id: u64, from: Subscription, number: u64) {
-        self.origins.insert(id, (from, number));
+    pub(crate) fn note_origin(&mut self, lease: &JobLease, from: Subscription, number: u64) {
+        self.origins.insert((lease.id(), lease.timestamp()), (from, number));
     }
 
     /// Takes the consumer's answer if its message has a lease. Returns whether it has.
@@ -184,7 +184,7 @@ impl Session {
     /// Takes the new states of leases, each with the origin and the number of its message.
     pub(crate) fn take_lease_reports(&mut self) -> Vec<(JobLease, (Subscription, u64))> {
         let leases = self.table.take_lease_reports().into_iter();
-        leases.map(|lease| (lease, self.origins[&lease.id()])).collect()
+        leases.map(|lease| (lease, self.origins[&(lease.id(), lease.timestamp())])).collect()
     }
 
     /// For how long the consumer has had credit and no message.

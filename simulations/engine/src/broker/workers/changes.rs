@@ -94,7 +94,10 @@ impl WorkerLedger {
         let history = job.histories.entry(id).or_default();
         history.is_cancelled = true;
         let began_at = history.last.began_at;
-        let has_run_elsewhere = history.is_finished && self.faults.has_stood_still(node, began_at);
+        // After an outage, only a node that is still down may know of that run.
+        let has_run_elsewhere = history.is_finished
+            && self.faults.has_stood_still(node, began_at)
+            && !self.faults.is_in_outage();
         let is_replayed =
             self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
         // A frozen gateway may pass on a delivery that had timed out before the cancellation.

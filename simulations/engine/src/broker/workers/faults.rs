@@ -23,6 +23,8 @@ pub(super) struct Faults {
     stops_in_turn: Vec<Range<u64>>,
     /// Those of `times` that belong to partitions.
     partitions: Vec<Range<u64>>,
+    /// When machines were lost with their disks.
+    lost_machines: Vec<u64>,
     /// When the process of a node was frozen.
     standstills: Vec<(usize, Range<u64>)>,
 }
@@ -42,6 +44,27 @@ impl Faults {
     /// Whether some node may later deliver without knowing what has happened at this time.
     pub(super) fn is_partitioned(&self, at: u64) -> bool {
         self.partitions.iter().chain(&self.stops_in_turn).any(|partition| partition.contains(&at))
+    }
+
+    /// Whether the network is split at this time.
+    pub(super) fn is_split(&self, at: u64) -> bool {
+        self.partitions.iter().any(|partition| partition.contains(&at))
+    }
+
+    /// Notes that a machine is lost with its disk.
+    pub(super) fn add_lost_machine(&mut self, now: u64) {
+        self.add(now, Some(Duration::ZERO));
+        self.lost_machines.push(now);
+    }
+
+    /// Whether a machine was lost before what it stored at this time could reach a replica.
+    pub(super) fn is_just_before_lost_machine(&self, at: u64) -> bool {
+        self.lost_machines.iter().any(|lost| (at..at + nanos(REPLICATION_TIME)).contains(lost))
+    }
+
+    /// Whether all nodes have stopped, and some have not started again.
+    pub(super) const fn is_in_outage(&self) -> bool {
+        self.outage_since.is_some()
     }
 
     /// Notes that a fault which begins `now` freezes a node.

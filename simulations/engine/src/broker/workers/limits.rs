@@ -114,7 +114,9 @@ impl WorkerLedger {
         now: u64,
     ) -> Result<(), Violation> {
         let number = message.number;
-        let is_new = self.is_new(number, channel);
+        // A message that was read in time waits while another one with its id is in flight.
+        let has_shared_id = self.numbers.get(&message.id).is_some_and(|first| *first != number);
+        let is_new = self.is_new(number, channel) && !has_shared_id;
         self.pulled.insert((number, channel), now);
         let ttls = Option::<Vec<_>>::from_iter(self.policies.iter().map(|rules| rules.message_ttl));
         let Some(ttl) = ttls.and_then(|all| all.into_iter().max()).filter(|_| is_new) else {

@@ -28,6 +28,9 @@ struct Made {
     /// `None` stands for the whole topic.
     channel: Option<u32>,
     effect: Effect,
+    /// Whether some nodes had yet to start after an outage. A new primary may then apply a replay
+    /// before it has got their records, and so replay all of these.
+    is_in_outage: bool,
 }
 
 /// Such requests, oldest first.
@@ -35,8 +38,14 @@ struct Made {
 pub(super) struct Requests(Vec<Made>);
 
 impl Requests {
-    pub(super) fn add(&mut self, at: u64, channel: Option<u32>, effect: Effect) {
-        self.0.push(Made { at, channel, effect });
+    pub(super) fn add(
+        &mut self,
+        at: u64,
+        channel: Option<u32>,
+        effect: Effect,
+        is_in_outage: bool,
+    ) {
+        self.0.push(Made { at, channel, effect, is_in_outage });
     }
 
     fn of(&self, channel: u32) -> impl Iterator<Item = &Made> {
@@ -81,7 +90,8 @@ impl Requests {
     pub(super) fn count_replays(&self, channel: u32, stored_at: u64, since: u64) -> usize {
         let replays = self.of(channel).filter(|made| match made.effect {
             Effect::Replay { from, .. } => {
-                from < stored_at.saturating_add(SKEW_NS_MAX) && since < made.at + nanos(REPLAY_TIME)
+                let is_covered = made.is_in_outage || from < stored_at.saturating_add(SKEW_NS_MAX);
+                is_covered && since < made.at + nanos(REPLAY_TIME)
             }
             Effect::Drop | Effect::Pause { .. } => false,
         });

@@ -133,11 +133,16 @@ impl World<'_> {
         for (index, host) in b.hosts.iter().enumerate() {
             let now = self.broker_now(index);
             for (place, numbers) in host.process.iter().flat_map(|it| it.unfinished(now)) {
-                if let Place::Channel(channel) = place {
-                    waiting.extend(numbers.into_iter().map(|number| (number, channel)));
-                }
+                let channel = match place {
+                    Place::Channel(channel) => Some(channel),
+                    // A paused topic keeps it for all channels.
+                    Place::Topic | Place::Disk => None,
+                };
+                waiting.extend(numbers.into_iter().map(|number| (number, channel)));
             }
         }
-        workers.all_ended(|number, channel| waiting.contains(&(number, channel)))
+        workers.all_ended(|number, channel| {
+            waiting.contains(&(number, Some(channel))) || waiting.contains(&(number, None))
+        })
     }
 }

@@ -34,7 +34,7 @@ impl World<'_> {
             let consumer = leg.consumer();
             b.jobs.forget(message, to.channel);
             if let Some(session) = b.gateways.session(consumer) {
-                session.note_origin(lease.id(), to, message);
+                session.note_origin(&lease, to, message);
             }
             self.record_broker(to.node, "lease", message);
             let frame =

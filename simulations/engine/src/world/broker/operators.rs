@@ -105,6 +105,7 @@ impl World<'_> {
         }
         let me = self.nodes[index].id;
         let has_cluster_requests = b.plan.cluster_requests > 0.0 || b.workers.is_some();
+        let has_full_restarts = b.workers.is_some();
         let now = self.broker_now(index);
         self.on_machine(b, index, |machine| {
             // Requests to the cluster end their own pauses, once these are checked.
@@ -115,6 +116,10 @@ impl World<'_> {
                 for channel in paused.chain(stats.is_paused.then_some(None)) {
                     set_paused(machine, topic.number(), channel, false);
                 }
+            }
+            // The operator is about to start the late node, and so does not give anything up.
+            if has_full_restarts && machine.replicator().remaining_nodes().next().is_some() {
+                return;
             }
             let reports = machine.replicator().report();
             if reports

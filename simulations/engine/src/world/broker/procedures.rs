@@ -114,6 +114,11 @@ impl World<'_> {
     fn take_step(&mut self, step: Step) -> Result<bool> {
         let now = self.now;
         let index = step.node().unwrap_or(0);
+        // A frozen process gets requests and signals only when it goes on.
+        let needs_process = matches!(step, Step::Drain(_) | Step::UndoDrain(_) | Step::Stop(_));
+        if needs_process && self.nodes[index].is_paused() {
+            return Ok(false);
+        }
         match step {
             Step::Drain(_) => return self.drain_for_removal(index),
             Step::UndoDrain(_) => self.with_brokers(|world, b| world.end_drain(b, index))?,
@@ -199,7 +204,7 @@ impl World<'_> {
     fn note_lost_machine(&mut self) {
         let now = self.now;
         if let Some(workers) = &mut self.operated().workers {
-            workers.note_fault(now, Some(Duration::ZERO));
+            workers.note_lost_machine(now);
         }
     }
 

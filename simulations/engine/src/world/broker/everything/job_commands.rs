@@ -152,7 +152,8 @@ impl World<'_> {
             let before = executor.change(topic, |core, now, _| {
                 let limits = PeekLimits { messages_max: usize::MAX, body_bytes_max: usize::MAX };
                 let peek = |state| core.peek(&name, state, limits, now).ok().flatten();
-                [MessageState::Waiting, MessageState::Deferred].map(peek)
+                // A delivery may time out at the beginning of the request.
+                [MessageState::Waiting, MessageState::Deferred, MessageState::InFlight].map(peek)
             });
             let mut request = executor.begin_job_request(topic, change);
             while request.needs_step() && executor.step_job_request(topic, &mut request).is_ok() {}
