@@ -163,7 +163,8 @@ impl<H: Host> Executor<'_, H> {
         let was_paused = |queue: &Queue| {
             let replicator = self.host().replicator();
             let entry = replicator.settings().get(&queue.subject(Aspect::Pause));
-            entry.is_some_and(|it| *it.value() == Value::Paused)
+            // A node that deletes a queue releases the pause, if it knows of that.
+            entry.is_some_and(|it| matches!(it.value(), Value::Paused | Value::Released))
         };
         let mut queues = queues_of(topic.name(), &topic.stored().lock());
         queues.retain(|queue| deleted.contains(queue) && was_paused(queue));
