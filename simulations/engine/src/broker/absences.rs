@@ -1,8 +1,11 @@
 //! When each process has last seen each other node. The rules F1 and F2 count from these times.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use grapevine_gossip::NodeId;
+
+use crate::world::{CHECK_PERIOD, nanos};
 
 /// What a process has seen of a node. Times are in ns of the run.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +20,8 @@ pub(crate) struct Sighting {
     pub(crate) met_at: u64,
     /// When the two last ran and reached each other. With replication, they also had a stream.
     pub(crate) reached_at: u64,
+    /// When the first and the last sample of their latest contact were taken.
+    pub(crate) contact: (u64, u64),
     /// When the gossip of the process last listed the node.
     pub(crate) listed_at: u64,
 }
@@ -55,7 +60,13 @@ impl Absences {
             seen.retain(|_, old| (old.index, old.moves) != (sighting.index, sighting.moves));
         }
         let known = seen.entry(node).or_insert(sighting);
-        *known = Sighting { met_at: known.met_at, ..sighting };
+        let now = sighting.reached_at;
+        let (first, last) = known.contact;
+        let first = if now - last > nanos(CHECK_PERIOD) { now } else { first };
+        // A node counts absences once a second, so it may miss a shorter contact.
+        let is_counted = now - first >= nanos(Duration::from_secs(1));
+        let reached_at = if is_counted { now } else { known.reached_at };
+        *known = Sighting { met_at: known.met_at, reached_at, contact: (first, now), ..sighting };
     }
 
     /// Notes that the gossip of `viewer` still lists a node that it has reached before.

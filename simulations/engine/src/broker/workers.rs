@@ -78,8 +78,8 @@ struct History {
     /// The runs that have ended with such a FIN, and when the last of them began.
     finishes: usize,
     last_finished_run: Option<u64>,
-    /// Whether an operator was told that it is cancelled.
-    is_cancelled: bool,
+    /// When it was cancelled, if an operator was told so.
+    cancelled_at: Option<u64>,
     /// Whether any worker has failed at it, or is going to.
     has_failed: bool,
     /// Whether its first delivery came after a replay. It may have expired before that.
@@ -150,7 +150,8 @@ impl WorkerLedger {
     }
 
     pub(crate) fn requested(&mut self, channel: Option<u32>, effect: Effect, now: u64) {
-        self.requests.add(now, channel, effect, self.faults.is_in_outage());
+        let has_absent_nodes = self.faults.is_in_outage() || self.faults.is_split(now);
+        self.requests.add(now, channel, effect, has_absent_nodes);
     }
 
     /// Notes a crash or a partition, which `lasts` so long. It may repeat the jobs of that time,
@@ -219,7 +220,9 @@ impl WorkerLedger {
             }
         };
         let is_replayed = replays > 0;
-        let is_touched = job.is_touched_by(&self.faults) || is_shared;
+        // A publish in a fault's time may be stored twice.
+        let is_touched =
+            job.is_touched_by(&self.faults) || self.faults.touch(published.sent_at) || is_shared;
         job.events.push(now);
         let first = History { began_in_replay: is_replayed, ..History::default() };
         let history = job.histories.entry(id).or_insert(first);
@@ -234,8 +237,11 @@ impl WorkerLedger {
         if now + SKEW_NS_MAX < due && job.returned_at.is_none() {
             return broken(NOT_EARLY, early(due));
         }
+        // A frozen gateway may pass on a delivery that had timed out before the cancellation.
+        let pulled_at = self.pulled.get(&(number, channel)).copied().unwrap_or(now);
+        let is_after_cancellation = history.cancelled_at.is_some_and(|at| at < pulled_at);
         // A node that was down at the cancellation may start on the other side of a partition.
-        if history.is_cancelled && !is_replayed && !self.faults.is_split(now) {
+        if is_after_cancellation && !is_replayed && !self.faults.is_split(now) {
             return broken(STAYS_CANCELLED, format!("attempts={attempts}"));
         }
         if is_touched {
@@ -245,7 +251,8 @@ impl WorkerLedger {
         let may_be_replayed =
             |since| self.requests.may_replay(channel, published.last_stored_at, since);
         if history.is_finished {
-            if history.finishes <= replays {
+            // A move may have copied the job for each channel, and a replay gets all copies.
+            if history.finishes <= replays * self.channels as usize {
                 return Ok(());
             }
             return broken(STAYS_FINISHED, format!("attempts={attempts} replays={replays}"));

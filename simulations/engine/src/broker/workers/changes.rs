@@ -92,7 +92,7 @@ impl WorkerLedger {
         }
 
         let history = job.histories.entry(id).or_default();
-        history.is_cancelled = true;
+        history.cancelled_at = Some(at);
         let began_at = history.last.began_at;
         // After an outage, only a node that is still down may know of that run.
         let has_run_elsewhere = history.is_finished

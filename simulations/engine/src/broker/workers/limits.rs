@@ -77,7 +77,7 @@ impl WorkerLedger {
             QueueSample { channel, least: Size::default(), most: Size::default(), dropped };
         for (number, seen) in waiting.filter(|(_, seen)| seen.attempts == 0) {
             sample.most = sample.most.with(seen.bytes + HEADER_BYTES + KEYS_BYTES_MAX);
-            if self.is_new(number, channel) {
+            if self.is_new((number, seen.id), channel) {
                 sample.least = sample.least.with(seen.bytes + HEADER_BYTES);
             }
         }
@@ -85,12 +85,15 @@ impl WorkerLedger {
     }
 
     /// Whether limits must apply to a job: it has never left its channel, and had no delay.
-    fn is_new(&self, number: u64, channel: u32) -> bool {
+    fn is_new(&self, (number, id): (u64, u64), channel: u32) -> bool {
         let Some(published) = self.messages.get(&number) else { return false };
         // A move may turn a message that has waited behind its key into a compacted one.
         let may_be_read_ahead = self.policies.iter().any(|rules| rules.in_order.is_some());
+        // A message that was read waits while another one with its id is in flight.
+        let has_shared_id = self.numbers.get(&id).is_some_and(|first| *first != number);
         published.delay == Duration::ZERO
             && !may_be_read_ahead
+            && !has_shared_id
             && !self.pulled.contains_key(&(number, channel))
             && self.jobs.get(&(number, channel)).is_none_or(|job| job.returned_at.is_none())
             && !self.requests.may_replay(channel, published.last_stored_at, published.sent_at)
@@ -114,9 +117,7 @@ impl WorkerLedger {
         now: u64,
     ) -> Result<(), Violation> {
         let number = message.number;
-        // A message that was read in time waits while another one with its id is in flight.
-        let has_shared_id = self.numbers.get(&message.id).is_some_and(|first| *first != number);
-        let is_new = self.is_new(number, channel) && !has_shared_id;
+        let is_new = self.is_new((number, message.id), channel);
         self.pulled.insert((number, channel), now);
         let ttls = Option::<Vec<_>>::from_iter(self.policies.iter().map(|rules| rules.message_ttl));
         let Some(ttl) = ttls.and_then(|all| all.into_iter().max()).filter(|_| is_new) else {

@@ -28,9 +28,9 @@ struct Made {
     /// `None` stands for the whole topic.
     channel: Option<u32>,
     effect: Effect,
-    /// Whether some nodes had yet to start after an outage. A new primary may then apply a replay
+    /// Whether an outage or a partition kept some nodes away. A new primary may then apply a replay
     /// before it has got their records, and so replay all of these.
-    is_in_outage: bool,
+    has_absent_nodes: bool,
 }
 
 /// Such requests, oldest first.
@@ -43,9 +43,9 @@ impl Requests {
         at: u64,
         channel: Option<u32>,
         effect: Effect,
-        is_in_outage: bool,
+        has_absent_nodes: bool,
     ) {
-        self.0.push(Made { at, channel, effect, is_in_outage });
+        self.0.push(Made { at, channel, effect, has_absent_nodes });
     }
 
     fn of(&self, channel: u32) -> impl Iterator<Item = &Made> {
@@ -90,7 +90,8 @@ impl Requests {
     pub(super) fn count_replays(&self, channel: u32, stored_at: u64, since: u64) -> usize {
         let replays = self.of(channel).filter(|made| match made.effect {
             Effect::Replay { from, .. } => {
-                let is_covered = made.is_in_outage || from < stored_at.saturating_add(SKEW_NS_MAX);
+                let is_covered =
+                    made.has_absent_nodes || from < stored_at.saturating_add(SKEW_NS_MAX);
                 is_covered && since < made.at + nanos(REPLAY_TIME)
             }
             Effect::Drop | Effect::Pause { .. } => false,

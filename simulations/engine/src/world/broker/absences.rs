@@ -114,6 +114,7 @@ impl World<'_> {
                     moves: self.nodes[index].moves,
                     met_at: self.now,
                     reached_at: self.now,
+                    contact: (self.now, self.now),
                     listed_at: self.now,
                 };
                 b.absences.note_reached(viewer, node, sighting);
