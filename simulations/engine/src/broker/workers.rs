@@ -73,8 +73,8 @@ impl Job {
 struct History {
     last: Run,
     requeue: Option<Requeue>,
-    /// Whether a node has accepted a FIN.
-    is_finished: bool,
+    /// When a worker has last sent a FIN that counts.
+    finished_at: Option<u64>,
     /// The runs that have ended with such a FIN, and when the last of them began.
     finishes: usize,
     last_finished_run: Option<u64>,
@@ -150,7 +150,7 @@ impl WorkerLedger {
     }
 
     pub(crate) fn requested(&mut self, channel: Option<u32>, effect: Effect, now: u64) {
-        let has_absent_nodes = self.faults.is_in_outage() || self.faults.is_split(now);
+        let has_absent_nodes = self.faults.is_in_outage() || self.faults.is_partitioned(now);
         self.requests.add(now, channel, effect, has_absent_nodes);
     }
 
@@ -250,9 +250,10 @@ impl WorkerLedger {
 
         let may_be_replayed =
             |since| self.requests.may_replay(channel, published.last_stored_at, since);
-        if history.is_finished {
+        if let Some(finished_at) = history.finished_at {
             // A move may have copied the job for each channel, and a replay gets all copies.
-            if history.finishes <= replays * self.channels as usize {
+            let is_meant = history.finishes <= replays * self.channels as usize;
+            if is_meant || self.requests.may_overtake_answer(channel, finished_at) {
                 return Ok(());
             }
             return broken(STAYS_FINISHED, format!("attempts={attempts} replays={replays}"));
@@ -287,7 +288,7 @@ impl WorkerLedger {
         job.events.push(now);
         match answer {
             Answer::Finish => {
-                history.is_finished = true;
+                history.finished_at = Some(now);
                 let run = Some(history.last.began_at);
                 history.finishes += usize::from(history.last_finished_run != run);
                 history.last_finished_run = run;

@@ -95,7 +95,7 @@ impl WorkerLedger {
         history.cancelled_at = Some(at);
         let began_at = history.last.began_at;
         // After an outage, only a node that is still down may know of that run.
-        let has_run_elsewhere = history.is_finished
+        let has_run_elsewhere = history.finished_at.is_some()
             && self.faults.has_stood_still(node, began_at)
             && !self.faults.is_in_outage();
         let is_replayed =

@@ -11,6 +11,9 @@ const UNSAVED_TIME: Duration = Duration::from_secs(3);
 /// The time in which an answer reaches the replicas.
 const REPLICATION_TIME: Duration = Duration::from_millis(300);
 
+/// The time for which a compaction leaves two copies of a job. A node that stops keeps both.
+const COMPACTION_TIME: Duration = Duration::from_secs(1);
+
 /// The time after the end of a fault in which the nodes find each other, and agree on primaries.
 pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(12);
 
@@ -77,7 +80,7 @@ impl Faults {
     }
 
     pub(super) fn begin_stops_in_turn(&mut self, now: u64) {
-        self.stops_in_turn.push(now..u64::MAX);
+        self.stops_in_turn.push(now.saturating_sub(nanos(COMPACTION_TIME))..u64::MAX);
     }
 
     /// Notes that all nodes begin to stop. Only the last of them learns of the last answers, and it

@@ -11,6 +11,9 @@ const DROP_TIME: Duration = grapevine_executor::DROP_WAIT;
 /// The time in which a replay reaches all chapters, although nodes restart and hand them over.
 const REPLAY_TIME: Duration = Duration::from_secs(15);
 
+/// The same if the only node that knows of the replay may be away.
+const LATE_REPLAY_TIME: Duration = Duration::from_secs(45);
+
 /// What a request does. Times are ns of the run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Effect {
@@ -73,6 +76,13 @@ impl Requests {
         })
     }
 
+    /// Whether a replay may have taken a job back while an answer sent `at` was on its way.
+    pub(super) fn may_overtake_answer(&self, channel: u32, at: u64) -> bool {
+        let on_its_way = at..at + SKEW_NS_MAX;
+        self.of(channel)
+            .any(|it| matches!(it.effect, Effect::Replay { .. }) && on_its_way.contains(&it.at))
+    }
+
     /// Whether a channel may have been paused after `since`.
     pub(super) fn may_pause(&self, channel: u32, since: u64) -> bool {
         self.of(channel).any(|made| match made.effect {
@@ -92,7 +102,8 @@ impl Requests {
             Effect::Replay { from, .. } => {
                 let is_covered =
                     made.has_absent_nodes || from < stored_at.saturating_add(SKEW_NS_MAX);
-                is_covered && since < made.at + nanos(REPLAY_TIME)
+                let time = if made.has_absent_nodes { LATE_REPLAY_TIME } else { REPLAY_TIME };
+                is_covered && since < made.at + nanos(time)
             }
             Effect::Drop | Effect::Pause { .. } => false,
         });

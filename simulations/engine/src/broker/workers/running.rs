@@ -71,7 +71,7 @@ impl WorkerLedger {
         let is_shared = self.is_shared(job.message);
         self.forget_lost_jobs(job.began_at);
         let RunningJob { channel, message: Delivered { id, number, .. }, .. } = job;
-        let others =
+        let mut others =
             Vec::from_iter(self.running.iter().copied().filter(|it| it.channel == channel));
         self.running.push(job);
         let broken = |rule: Rule, what: String| {
@@ -94,6 +94,12 @@ impl WorkerLedger {
         if rules.scope == Some(Scope::Node) {
             return Ok(());
         }
+        // Without retention, a replay ends when its messages move, even if one of them runs.
+        let is_only_replayed = |it: &RunningJob| {
+            let job = self.jobs.get(&(it.message.number, channel));
+            rules.retention.is_none() && job.is_some_and(|job| job.has_ended)
+        };
+        others.retain(|it| !is_only_replayed(it));
         if let Some(other) =
             others.iter().find(|it| rules.in_order == Some(true) && it.key == job.key)
         {

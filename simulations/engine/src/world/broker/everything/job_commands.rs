@@ -172,7 +172,9 @@ impl World<'_> {
             };
         }
         for seen in before.filter(|it| changed.contains(&(it.id, it.timestamp))) {
-            let Some(number) = number(&seen.body) else { continue };
+            // A returned dead letter may have the id and the timestamp of another job of its batch.
+            let is_meant = |number: &u64| number % CUSTOMERS as u64 == command.customer;
+            let Some(number) = number(&seen.body).filter(is_meant) else { continue };
             let job = ChangedJob::new((number, channel), (seen.id, seen.attempts), node, self.now);
             self.note_changed_job(b, command, job)?;
         }
