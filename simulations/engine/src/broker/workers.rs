@@ -230,12 +230,11 @@ impl WorkerLedger {
         let broken = |rule: Rule, what: String| {
             Err(rule.broken(node, format!("channel=c{channel} message={number} {what}")))
         };
-        let early = |due: u64| format!("early={}ms", (due - now) / 1_000_000);
 
         // An operator may have made a dead letter of a delayed job, which comes back at once.
         let due = published.sent_at + nanos(published.delay);
         if now + SKEW_NS_MAX < due && job.returned_at.is_none() {
-            return broken(NOT_EARLY, early(due));
+            return broken(NOT_EARLY, early_by(due - now));
         }
         // A frozen gateway may pass on a delivery that had timed out before the cancellation.
         let pulled_at = self.pulled.get(&(number, channel)).copied().unwrap_or(now);
@@ -248,8 +247,22 @@ impl WorkerLedger {
             return Ok(());
         }
 
-        let may_be_replayed =
-            |since| self.requests.may_replay(channel, published.last_stored_at, since);
+        let history = *history;
+        self.follows_last_answer(node, channel, message, (history, replays), now)
+    }
+
+    /// W1, W2 and W5: checks a delivery that no fault has touched against the job's last answer.
+    fn follows_last_answer(
+        &self,
+        node: usize,
+        channel: u32,
+        Delivered { attempts, number, .. }: Delivered,
+        (history, replays): (History, usize),
+        now: u64,
+    ) -> Result<(), Violation> {
+        let broken = |rule: Rule, what: String| {
+            Err(rule.broken(node, format!("channel=c{channel} message={number} {what}")))
+        };
         if let Some(finished_at) = history.finished_at {
             // A move may have copied the job for each channel, and a replay gets all copies.
             let is_meant = history.finishes <= replays * self.channels as usize;
@@ -258,11 +271,14 @@ impl WorkerLedger {
             }
             return broken(STAYS_FINISHED, format!("attempts={attempts} replays={replays}"));
         }
+
+        let stored_at = self.messages[&number].last_stored_at;
+        let may_be_replayed = |since| self.requests.may_replay(channel, stored_at, since);
         let Some(requeue) = history.requeue.filter(|it| !may_be_replayed(it.of.began_at)) else {
             return Ok(());
         };
         if now + SKEW_NS_MAX < requeue.due {
-            return broken(NOT_EARLY, early(requeue.due));
+            return broken(NOT_EARLY, early_by(requeue.due - now));
         }
         // If a new policy allows fewer attempts, a lost connection repeats the last of them.
         let limits = self.policies.iter().skip(1).filter_map(|rules| rules.max_attempts);
@@ -410,4 +426,8 @@ impl WorkerLedger {
             && job.returned_at.is_none()
             && !job.requeues.iter().any(is_remembered)
     }
+}
+
+fn early_by(ns: u64) -> String {
+    format!("early={}ms", ns / 1_000_000)
 }

@@ -165,8 +165,8 @@ impl Replicator {
         }
     }
 
-    /// The saves of all other progress, for a process that ends. If the primary stops too and starts
-    /// late, this node would otherwise deliver the finished messages again.
+    /// The saves of all other progress, for a process that ends. If the primary stops too and
+    /// starts late, this node would otherwise deliver the finished messages again.
     pub fn last_saves(&mut self) -> Vec<Output> {
         let unsaved = self.active_replicas().filter(|(_, it)| it.has_unsaved_state());
         let chapters = Vec::from_iter(unsaved.map(|(chapter, _)| chapter.clone()));
