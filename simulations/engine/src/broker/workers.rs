@@ -150,8 +150,7 @@ impl WorkerLedger {
     }
 
     pub(crate) fn requested(&mut self, channel: Option<u32>, effect: Effect, now: u64) {
-        let has_absent_nodes = self.faults.is_in_outage() || self.faults.is_partitioned(now);
-        self.requests.add(now, channel, effect, has_absent_nodes);
+        self.requests.add(now, channel, effect, self.faults.nodes_absent_since(now));
     }
 
     /// Notes a crash or a partition, which `lasts` so long. It may repeat the jobs of that time,

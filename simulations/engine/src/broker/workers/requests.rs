@@ -31,9 +31,9 @@ struct Made {
     /// `None` stands for the whole topic.
     channel: Option<u32>,
     effect: Effect,
-    /// Whether an outage or a partition kept some nodes away. A new primary may then apply a replay
-    /// before it has got their records, and so replay all of these.
-    has_absent_nodes: bool,
+    /// Since when an outage or a partition had kept some nodes away. A new primary may then apply a
+    /// replay before it has got the records of that time, and so replay all of these.
+    nodes_absent_since: Option<u64>,
 }
 
 /// Such requests, oldest first.
@@ -46,9 +46,9 @@ impl Requests {
         at: u64,
         channel: Option<u32>,
         effect: Effect,
-        has_absent_nodes: bool,
+        nodes_absent_since: Option<u64>,
     ) {
-        self.0.push(Made { at, channel, effect, has_absent_nodes });
+        self.0.push(Made { at, channel, effect, nodes_absent_since });
     }
 
     fn of(&self, channel: u32) -> impl Iterator<Item = &Made> {
@@ -100,10 +100,11 @@ impl Requests {
     pub(super) fn count_replays(&self, channel: u32, stored_at: u64, since: u64) -> usize {
         let replays = self.of(channel).filter(|made| match made.effect {
             Effect::Replay { from, .. } => {
-                let is_covered =
-                    made.has_absent_nodes || from < stored_at.saturating_add(SKEW_NS_MAX);
-                let time = if made.has_absent_nodes { LATE_REPLAY_TIME } else { REPLAY_TIME };
-                is_covered && since < made.at + nanos(time)
+                let (from, time) = match made.nodes_absent_since {
+                    Some(absent_since) => (from.min(absent_since), LATE_REPLAY_TIME),
+                    None => (from, REPLAY_TIME),
+                };
+                from < stored_at.saturating_add(SKEW_NS_MAX) && since < made.at + nanos(time)
             }
             Effect::Drop | Effect::Pause { .. } => false,
         });
