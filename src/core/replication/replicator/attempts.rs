@@ -61,7 +61,7 @@ impl Replicator {
         }
     }
 
-    fn send_table(&mut self, chapter: &Chapter, nodes: &[NodeId]) {
+    pub(super) fn send_table(&mut self, chapter: &Chapter, nodes: &[NodeId]) {
         for channel in Vec::from_iter(self.replicas[chapter].prior_attempts().keys().cloned()) {
             let all = for_wire(&self.replicas[chapter].prior_attempts()[&channel]);
             for &node in nodes {

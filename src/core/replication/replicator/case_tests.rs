@@ -373,6 +373,35 @@ impl Pair {
 }
 
 #[test]
+fn a_new_replica_gets_the_attempts_with_its_first_records() {
+    let mut pair = Pair::new();
+    let (channel, failed) = pair.fail_job();
+    pair.append(3);
+
+    assert_eq!(pair.records_at_replica(), Some(0), "the replica has not answered yet");
+    assert_eq!(pair.replica.replicas[&pair.chapter].prior_attempts().get(&channel), Some(&failed));
+}
+
+#[test]
+fn a_node_that_has_refused_its_first_records_gets_the_attempts_again() {
+    let mut pair = Pair::new();
+    let (channel, failed) = pair.fail_job();
+    pair.append(3);
+    pair.writes_of_replica();
+    pair.has_written(0, false);
+    pair.writes_of_replica();
+    // A node that sets a diverged replica aside refuses records too, and then makes a new one.
+    pair.replica.replicas.remove(&pair.chapter);
+
+    pair.writer.handle(NOW + Duration::from_secs(2), Input::Wake);
+    pair.append(5);
+    pair.writes_of_replica();
+    pair.has_written(5, true);
+    pair.exchange_frames();
+    assert_eq!(pair.replica.replicas[&pair.chapter].prior_attempts().get(&channel), Some(&failed));
+}
+
+#[test]
 fn a_failover_does_not_take_the_answer_to_an_earlier_question_for_its_own() {
     let mut pair = Pair::with_records(3);
     let (channel, failed) = pair.fail_job();

@@ -597,7 +597,7 @@ impl Replicator {
         self.replicas[chapter].note_stored(now, sender, end);
         self.acknowledge(now, chapter);
         self.replicate(now, chapter, sender.from);
-        // If both nodes stop before the next round, the new replica would lack the attempts.
+        // The replica may have got its records from another node, and so have no attempts yet.
         if self.replicas.get(chapter).is_some_and(|it| it.is_primary()) {
             self.send_all_attempts(chapter);
         }

@@ -126,6 +126,10 @@ impl Peer {
         if self.pending_frame == 0 || self.sent.seq < end.seq {
             self.sent = end;
         }
+        if self.sent.seq == 0 && !mutant!(NewReplicaLacksAttempts) {
+            // The node may have no replica. Then it has ignored the attempts, or has lost them.
+            self.knows_attempts = false;
+        }
         if has_grown && self.late_since.is_some() {
             self.late_since = Some(now);
         }
@@ -590,6 +594,11 @@ impl Replica {
         for peer in self.peers.values_mut() {
             peer.knows_attempts = false;
         }
+    }
+
+    /// Returns whether the caller must send all earlier deliveries to `node` now.
+    pub(crate) fn begins_attempts_at(&mut self, node: NodeId) -> bool {
+        !std::mem::replace(&mut self.peer(node).knows_attempts, true)
     }
 
     /// The other nodes with records, to which the caller must send all earlier deliveries now.
