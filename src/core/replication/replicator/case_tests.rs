@@ -415,6 +415,27 @@ fn a_failover_does_not_take_the_answer_to_an_earlier_question_for_its_own() {
 }
 
 #[test]
+fn a_primary_that_restarts_after_a_crash_does_not_depose_the_one_that_has_taken_over() {
+    // Its id is the greater one, so it would win a tie.
+    let crashed = NodeId(9);
+    let mut pair = Pair::with_records(3);
+    let term = Term { number: 1, primary: crashed, epoch: 1 };
+    let updates = ChapterState { term, ..ChapterState::default() };
+    pair.replica.apply_updates(NOW, &pair.chapter, &updates, None);
+    let state = pair.replica.state(&pair.chapter).unwrap().0.clone();
+    pair.replica.begin_term(NOW, &pair.chapter, "its primary has crashed");
+
+    let mut restarted = Replicator::new(crashed, 2, Config::default());
+    let chapter = pair.chapter.clone();
+    restarted.handle(NOW, Input::Found { chapter, state, end: cursor(3), is_stale: false });
+    restarted.handle(NOW, Input::Members(Vec::new()));
+    restarted.handle(NOW + Duration::from_secs(1), Input::Wake);
+    let term_of = |core: &Replicator| core.replicas[&pair.chapter].term();
+    assert_eq!(term_of(&restarted).epoch, 2, "it has begun a term");
+    assert!(term_of(&restarted) < term_of(&pair.replica));
+}
+
+#[test]
 fn a_handover_keeps_the_attempts_if_a_third_node_reports_it_first() {
     let mut pair = Pair::with_records(3);
     let (channel, failed) = pair.fail_job();

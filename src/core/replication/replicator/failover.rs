@@ -192,8 +192,11 @@ impl Replicator {
         // chapter from its primary, without a handover.
         let known = replica.term();
         let is_own = (known.primary, known.epoch) == (self.me, self.epoch) && !replica.is_vacant();
-        let term =
-            Term { number: known.number + u32::from(!is_own), primary: self.me, epoch: self.epoch };
+        // A primary that was killed begins the next term when it restarts, before it hears of any
+        // failover. If that term won, the jobs that run since the failover would start again.
+        let is_failover = known.primary != self.me && !replica.is_vacant();
+        let number = known.number + if is_failover { 2 } else { u32::from(!is_own) };
+        let term = Term { number, primary: self.me, epoch: self.epoch };
         decision!(self.me, "chapter {chapter}: begins term {}, because {why}", term.number);
         self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
         self.become_candidate(now, chapter);
