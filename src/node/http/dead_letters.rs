@@ -21,10 +21,11 @@ use grapevine_storage::{Batch, StoredMessage};
 use tracing::{error, info};
 
 use self::pass::Pass;
+use super::publish::refusal;
 use super::replay::{contains, readable};
 use super::topics::CHANNEL_NOT_FOUND;
 use crate::lookup::api::topic_and_channel;
-use crate::{Node, Topic};
+use crate::{Node, StoreError, Topic};
 
 /// Bytes shown of each body, unless the request names one letter.
 const BODY_BYTES_MAX: usize = 1 << 10;
@@ -164,12 +165,10 @@ impl Selection {
             if let Some(to) = to.as_ref().filter(|_| more > 0) {
                 let taking = Arc::clone(to);
                 let name = self.channel.clone();
-                let Some(stored) =
-                    blocking(move || taking.dead_letters().return_to_channel(&name, taken)).await?
-                else {
-                    break;
-                };
-                stored.durable(to).await.map_err(failed)?;
+                let returning = move || taking.dead_letters().return_to_channel(&name, taken);
+                let returned = task::blocking(returning).await.map_err(failed)?;
+                let Some(stored) = returned.map_err(not_stored)? else { break };
+                stored.durable(to).await.map_err(not_stored)?;
             }
             self.store_again(node, &others).await?;
             if !self.dead.dead_letters().drop_before(end)
@@ -200,7 +199,7 @@ impl Selection {
             batch.push_message(&StoredMessage { id, origin: origin.into(), ..letter.moved() });
         }
         batch.make_exempt();
-        self.dead.dead_letters().store(&mut batch).await.map_err(failed)
+        self.dead.dead_letters().store(&mut batch).await.map_err(not_stored)
     }
 }
 
@@ -276,6 +275,12 @@ async fn blocking<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, ApiError> {
     task::blocking(work).await.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(failed)
+}
+
+/// Answers as a publish would, so that an operator learns the cause without the node's log.
+fn not_stored(error: StoreError) -> ApiError {
+    error!(%error, "cannot move dead letters");
+    refusal(&error)
 }
 
 fn failed(error: impl std::fmt::Display) -> ApiError {

@@ -298,7 +298,7 @@ async fn topic(node: &Node, query: &Query) -> Result<Arc<Topic>, ApiError> {
 }
 
 /// The answer to a publish that gets no `OK`.
-fn refusal(error: &StoreError) -> ApiError {
+pub(super) fn refusal(error: &StoreError) -> ApiError {
     match error {
         StoreError::Draining => DRAINING,
         StoreError::Publish(PublishError::TooFew) | StoreError::TooFewReplicas => {
