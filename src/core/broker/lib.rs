@@ -90,6 +90,7 @@ mod stored;
 mod throttle;
 mod topic;
 mod topic_log;
+mod topology;
 #[cfg(test)]
 mod twin_tests;
 mod unsaved;
@@ -145,4 +146,5 @@ pub use topic::seek::{Coverage, Moved, Seek, Target};
 pub use topic::stats::{ChannelStats, ConsumerStats, TopicStats};
 pub use topic::subscription::{SubscribeError, Unsubscribed};
 pub use topic::{Deleted, PublishError, Settings, Topic, Wakes};
+pub use topology::Topology;
 pub use worker_state::WorkerState;

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_broker::Topology;
 use grapevine_client::{ClientError, Dialer, OnBehalf};
 use grapevine_config::TlsRequired;
 use grapevine_net::connect_with_hints;
@@ -71,18 +72,15 @@ impl Gateway {
         // The client may itself be a leg of a standalone gateway.
         let origin =
             if settings.origin.is_empty() { &client.remote_address } else { &settings.origin };
-        // Its messages pass this gateway, so that is its place unless it names one.
-        let has_place = !settings.topology_zone.is_empty() || !settings.topology_region.is_empty();
-        let (zone, region) = if has_place || purpose != Purpose::Consume {
-            (&settings.topology_zone, &settings.topology_region)
-        } else {
-            (&own.topology_zone, &own.topology_region)
-        };
+        let mut topology = Topology::new(&settings.topology_zone, &settings.topology_region);
+        if purpose == Purpose::Consume {
+            topology = topology.behind(Topology::new(&own.topology_zone, &own.topology_region));
+        }
         let of = OnBehalf {
             origin: origin.clone(),
             secret: secret.to_vec(),
-            topology_zone: zone.clone(),
-            topology_region: region.clone(),
+            topology_zone: topology.zone().to_owned(),
+            topology_region: topology.region().to_owned(),
         };
         let mut dialer = Dialer::on_behalf(options, offers_tls.then(|| Arc::clone(&self.tls)), of);
         if purpose != Purpose::Publish {

@@ -112,7 +112,7 @@ async fn carry_while_in_reach(
     let process = (stream.peer().node, stream.peer().epoch);
     tokio::select! {
         () = carry(stream, pipe) => {}
-        Ok(_) = down.wait_for(|down| down.contains(&process)) => {}
+        Ok(_) = down.wait_for(|down| down.has_process(&process)) => {}
     }
 }
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, DiskReads, Locality, Now, Pull, PullLimits, Pulled,
-    SubscribeError, Unanswered, Wakes, WorkerState,
+    ConsumerId, ConsumerSettings, DiskReads, Now, Pull, PullLimits, Pulled, SubscribeError,
+    Topology, Unanswered, Wakes, WorkerState,
 };
 use grapevine_leases::JobLease;
 use grapevine_protocol::{
@@ -132,18 +132,13 @@ impl Session {
     }
 
     pub(super) fn consumer_settings(&self) -> ConsumerSettings {
-        // An empty zone matches nothing. Otherwise clients without a zone would count as local.
-        let is_here = |ours: &String, theirs: &String| !ours.is_empty() && ours == theirs;
         let options = &self.port.options;
+        let node = Topology::new(&options.server.topology_zone, &options.server.topology_region);
+        let client = Topology::new(&self.settings.topology_zone, &self.settings.topology_region);
         let is_leg = !self.settings.origin.is_empty();
-        let locality = if !options.is_topology_aware && !is_leg {
-            Locality::Global
-        } else if is_here(&options.server.topology_zone, &self.settings.topology_zone) {
-            Locality::Zone
-        } else if is_here(&options.server.topology_region, &self.settings.topology_region) {
-            Locality::Region
-        } else {
-            Locality::Global
+        let locality = match is_leg {
+            true => node.locality_of_leg(client),
+            false => node.locality_of_client(client, options.is_topology_aware),
         };
         self.client.wake.set_at_own_gateway(self.port.behind.is_some());
         ConsumerSettings {
