@@ -4,6 +4,7 @@ mod answer;
 mod args;
 mod bench;
 mod compare;
+mod comparison;
 mod diff;
 mod documentation;
 mod failure;
@@ -29,6 +30,7 @@ use clap::{ArgMatches, FromArgMatches as _};
 
 use self::answer::Answer;
 pub use self::args::{Command, SimulateArgs};
+pub use self::comparison::{Comparison, RealRun};
 pub use self::what_if_args::{ClusterArgs, ReadCluster, TopicArg};
 
 /// The plan that `simulate run SCENARIO --seed SEED --set KEY=VALUE` runs.

@@ -1,20 +1,28 @@
 //! Compares the promises of a scenario with the measurements of a run.
 
+mod messages;
 mod miss;
+
+use std::time::Duration;
 
 use serde::Serialize;
 
+pub(crate) use self::messages::keys as keys_of_messages;
+pub use self::messages::of_messages;
 pub use self::miss::Miss;
 use crate::metric::{self, Amount, Measure, ms};
-use crate::outcome::{Outcome, Violation};
+use crate::outcome::{Outcome, Stats, Violation};
 use crate::plan::{Expect, Plan};
+use crate::results::Results;
 use crate::rules;
 
 /// A promise of a scenario and its result.
 #[derive(Clone, Debug, Serialize)]
 pub struct Promise {
-    /// Id of the rule: `E1` to `E9`.
+    /// Id of the rule: `E1` to `E15`.
     pub rule: &'static str,
+    /// Its key in `[expect]`.
+    pub key: &'static str,
     /// Its name.
     pub name: &'static str,
     /// Upper limit.
@@ -29,6 +37,26 @@ pub struct Promise {
     /// The measures that it limits. The worst of them is the one that counts.
     #[serde(skip)]
     pub measures: Vec<&'static Measure>,
+    /// The label of the figure that it limits, if it is about messages.
+    #[serde(skip)]
+    pub figure: Option<&'static str>,
+    /// The named topic with the worst figure, if the promise is about messages and was broken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+}
+
+impl Promise {
+    /// `<= 5 s`
+    pub fn limit(&self) -> String {
+        format!("<= {}", self.promised.text())
+    }
+
+    /// `promised=0 measured=12 topic=emails`
+    pub fn fields(&self) -> String {
+        let measured = self.measured.map_or_else(|| "never".to_owned(), |it| it.to_string());
+        let topic = self.topic.as_ref().map(|it| format!(" topic={it}")).unwrap_or_default();
+        format!("promised={} measured={measured}{topic}", self.promised)
+    }
 }
 
 /// The keys of `[expect]`: rule, key, measure, the share of readings that must be within the limit,
@@ -47,9 +75,9 @@ const KEYS: [Key; 9] = [
     ("E9", "phantom_max", &metric::PHANTOM, 1.0, |it| ms(it.phantom_max)),
 ];
 
-/// Compares the plan's promises with a run.
+/// Compares the plan's promises with a run. Those about messages come first, as they matter most.
 pub fn promises(plan: &Plan, outcome: &Outcome) -> Vec<Promise> {
-    let promise = |(rule, _, measure, share, limit): Key| {
+    let promise = |(rule, key, measure, share, limit): Key| {
         let limit = limit(&plan.expect)?;
         // Each measure is judged apart, or many calm changes would hide the slow ones of a fault.
         let mut measures = vec![measure];
@@ -72,15 +100,36 @@ pub fn promises(plan: &Plan, outcome: &Outcome) -> Vec<Promise> {
         };
         Some(Promise {
             rule,
+            key,
             name: rules::name(rule),
             promised: (measure.amount)(limit),
             measured: measured.map(measure.amount),
             is_met,
             miss,
             measures,
+            figure: None,
+            topic: None,
         })
     };
-    KEYS.into_iter().filter_map(promise).collect()
+    let mut all = of_messages(plan, outcome.stats.results.as_ref());
+    all.extend(KEYS.into_iter().filter_map(promise));
+    all
+}
+
+/// The same for a run on real nodes, of which only its messages and its healing are known. The other
+/// promises have no result.
+pub(crate) fn of_real_run(
+    plan: &Plan,
+    results: Option<Results>,
+    agreed_after: Option<Duration>,
+) -> Vec<Promise> {
+    let stats = Stats {
+        results,
+        members_agreed: agreed_after,
+        lookups_agreed: agreed_after,
+        ..Stats::default()
+    };
+    promises(plan, &Outcome { hash: 0, checkpoints: Vec::new(), stats, violation: None })
 }
 
 /// Whether the run went on after the healing. A broken rule ends a run early.
@@ -96,12 +145,11 @@ pub fn broken(plan: &Plan, outcome: &Outcome) -> Option<Violation> {
     }
     let mut promises = promises(plan, outcome).into_iter();
     let promise = promises.find(|promise| promise.is_met == Some(false))?;
-    let measured = promise.measured.map_or_else(|| "never".to_owned(), |amount| amount.to_string());
     let mut violation = Violation {
         rule: promise.rule.to_owned(),
         name: promise.name.to_owned(),
         node: None,
-        what: format!("promised={} measured={measured}", promise.promised),
+        what: promise.fields(),
         at: plan.end,
         event: outcome.stats.events,
     };
@@ -118,21 +166,25 @@ pub fn broken(plan: &Plan, outcome: &Outcome) -> Option<Violation> {
 
 /// The explanation of the run's violation, if that is a missed expectation.
 pub fn miss(plan: &Plan, outcome: &Outcome) -> Option<Miss> {
-    let rule = &outcome.violation.as_ref()?.rule;
-    promises(plan, outcome).into_iter().find(|promise| promise.rule == rule)?.miss
+    missed(plan, outcome)?.miss
 }
 
-/// The keys of the plan's promises, each with its rule.
-fn keys(plan: &Plan) -> impl Iterator<Item = (&'static str, &'static str)> {
-    KEYS.into_iter().filter(|key| key.4(&plan.expect).is_some()).map(|key| (key.1, key.0))
+/// The keys of the plan's promises.
+fn keys(plan: &Plan) -> impl Iterator<Item = &'static str> {
+    let of_gossip = KEYS.into_iter().filter(|key| key.4(&plan.expect).is_some()).map(|key| key.1);
+    of_messages(plan, None).into_iter().map(|promise| promise.key).chain(of_gossip)
+}
+
+/// The promise whose breach is the run's violation, if that is a missed expectation.
+pub fn missed(plan: &Plan, outcome: &Outcome) -> Option<Promise> {
+    let rule = &outcome.violation.as_ref()?.rule;
+    promises(plan, outcome).into_iter().find(|promise| promise.rule == rule)
 }
 
 /// The keys of the promises that the run measured, or of those that it did not.
 pub fn measured(plan: &Plan, outcome: &Outcome, is_measured: bool) -> Vec<&'static str> {
-    let all = promises(plan, outcome);
-    let has_result =
-        |rule| all.iter().any(|promise| promise.rule == rule && promise.is_met.is_some());
-    keys(plan).filter(|(_, rule)| has_result(*rule) == is_measured).map(|(key, _)| key).collect()
+    let all = promises(plan, outcome).into_iter();
+    all.filter(|promise| promise.is_met.is_some() == is_measured).map(|it| it.key).collect()
 }
 
 /// The coverage point of a run that measured something for a key.
@@ -144,7 +196,7 @@ pub fn point(key: &str) -> String {
 /// scenario's own points count only after `sometimes_runs` runs.
 pub fn never_reached(plan: &Plan, runs: u64, is_reached: impl Fn(&str) -> bool) -> Vec<String> {
     let wanted = plan.expect.sometimes.iter().filter(|_| runs >= plan.expect.sometimes_runs);
-    let all = wanted.cloned().chain(keys(plan).map(|(key, _)| point(key)));
+    let all = wanted.cloned().chain(keys(plan).map(point));
     all.filter(|point| !is_reached(point)).collect()
 }
 
@@ -156,8 +208,6 @@ pub fn quantile_of<T: Copy>(sorted: &[T], quantile: f64) -> Option<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::testing::{failing_plan, outcome_of};
 
@@ -234,7 +284,7 @@ mod tests {
     }
 
     /// Points that are left once this run was counted.
-    fn missed(plan: &Plan, outcome: &Outcome) -> Vec<String> {
+    fn unreached(plan: &Plan, outcome: &Outcome) -> Vec<String> {
         let reached = Vec::from_iter(measured(plan, outcome, true).into_iter().map(point));
         never_reached(plan, 1, |point| reached.iter().any(|it| it == point))
     }
@@ -245,13 +295,13 @@ mod tests {
         plan.expect.phantom_max = Some(Duration::from_secs(7));
         let mut whole = outcome();
         whole.stats.watched.insert("V1".to_owned());
-        assert_eq!(missed(&plan, &whole), Vec::<String>::new());
+        assert_eq!(unreached(&plan, &whole), Vec::<String>::new());
         let mut without_readings = outcome();
         without_readings.stats.staleness_ms.clear();
         without_readings.stats.watched.clear();
         assert_eq!(broken(&plan, &without_readings), None);
         assert_eq!(
-            missed(&plan, &without_readings),
+            unreached(&plan, &without_readings),
             [
                 "a measurement for staleness.p99",
                 "a measurement for false_down",
@@ -267,7 +317,7 @@ mod tests {
         outcome.stats.members_agreed = None;
         plan.end = Duration::from_secs(50);
         assert_eq!(broken(&plan, &outcome), None);
-        assert_eq!(missed(&plan, &outcome), ["a measurement for membership_agree"]);
+        assert_eq!(unreached(&plan, &outcome), ["a measurement for membership_agree"]);
         plan.end = Duration::from_secs(51);
         assert_eq!(broken(&plan, &outcome).unwrap().rule, "E1");
     }

@@ -4,25 +4,32 @@ use std::time::Duration;
 
 use grapevine_format::counted;
 
+use crate::metric::Amount;
 use crate::plan::Plan;
 use crate::results::{Figures, Results};
 use crate::text;
 
 /// One figure about messages.
+#[derive(Debug)]
 pub(crate) struct Figure {
     pub(crate) label: &'static str,
     /// A whole sentence.
     pub(crate) meaning: &'static str,
-    value: fn(&Figures) -> String,
+    /// Its key in JSON, where times are in seconds.
+    pub(crate) field: &'static str,
+    pub(crate) amount: fn(&Figures) -> Amount,
 }
 
 impl Figure {
     /// Its value. A wait that only the end of the run has cut short has no length.
     pub(crate) fn text(&self, figures: &Figures, publishers: Publishers) -> String {
-        if self.label == PUBLISHER_WAIT && publishers.wait_for_good(figures) {
-            return "for good".to_owned();
-        }
-        (self.value)(figures)
+        self.measured(figures, publishers).map_or_else(|| "for good".to_owned(), Amount::text)
+    }
+
+    /// Its value, or `None` for such a wait.
+    pub(crate) fn measured(&self, figures: &Figures, publishers: Publishers) -> Option<Amount> {
+        let has_no_end = self.label == PUBLISHER_WAIT && publishers.wait_for_good(figures);
+        (!has_no_end).then(|| (self.amount)(figures))
     }
 }
 
@@ -47,63 +54,89 @@ impl Publishers {
     }
 }
 
+pub(crate) const ACKNOWLEDGED: Figure = Figure {
+    label: "acknowledged",
+    meaning: "Messages whose publisher got OK.",
+    field: "acknowledged",
+    amount: |it| Amount::Count(it.acknowledged),
+};
+
+pub(crate) const LOST: Figure = Figure {
+    label: "lost",
+    meaning: "Acknowledged messages that were gone before each channel had finished them.",
+    field: "lost",
+    amount: |it| Amount::Count(it.lost),
+};
+
+pub(crate) const DELIVERED_TWICE: Figure = Figure {
+    label: "delivered twice",
+    meaning: "Messages that came again, although a consumer had done its work on them.",
+    field: "delivered_twice",
+    amount: |it| Amount::Count(it.delivered_twice),
+};
+
+pub(crate) const OUT_OF_ORDER: Figure = Figure {
+    label: "out of order",
+    meaning: "Messages that a channel with in_order got after a later one of their key.",
+    field: "out_of_order",
+    amount: |it| Amount::Count(it.out_of_order),
+};
+
+pub(crate) const REFUSED: Figure = Figure {
+    label: "refused",
+    meaning: "Messages whose publisher got an error, also if a later attempt succeeded.",
+    field: "refused",
+    amount: |it| Amount::Count(it.refused),
+};
+
+pub(crate) const WAIT_OF_PUBLISHER: Figure = Figure {
+    label: PUBLISHER_WAIT,
+    meaning: "The time from a publisher's first attempt to its last answer.",
+    field: "publisher_wait_s",
+    amount: |it| Amount::Ms((it.publisher_wait_s * 1e3).round()),
+};
+
+pub(crate) const WAIT_OF_MESSAGE: Figure = Figure {
+    label: "longest wait of a message",
+    meaning: "The time from a message's OK until a consumer got it.",
+    field: "message_wait_s",
+    amount: |it| Amount::Ms((it.message_wait_s * 1e3).round()),
+};
+
 /// The figures that every table has.
 pub(crate) const MAIN: [Figure; 7] = [
-    Figure {
-        label: "acknowledged",
-        meaning: "Messages whose publisher got OK.",
-        value: |it| text::count(it.acknowledged),
-    },
-    Figure {
-        label: "lost",
-        meaning: "Acknowledged messages that were gone before each channel had finished them.",
-        value: |it| text::count(it.lost),
-    },
-    Figure {
-        label: "delivered twice",
-        meaning: "Messages that came again, although a consumer had done its work on them.",
-        value: |it| text::count(it.delivered_twice),
-    },
-    Figure {
-        label: "out of order",
-        meaning: "Messages that a channel with in_order got after a later one of their key.",
-        value: |it| text::count(it.out_of_order),
-    },
-    Figure {
-        label: "refused",
-        meaning: "Messages whose publisher got an error, also if a later attempt succeeded.",
-        value: |it| text::count(it.refused),
-    },
-    Figure {
-        label: PUBLISHER_WAIT,
-        meaning: "The time from a publisher's first attempt to its last answer.",
-        value: |it| seconds(it.publisher_wait_s),
-    },
-    Figure {
-        label: "longest wait of a message",
-        meaning: "The time from a message's OK until a consumer got it.",
-        value: |it| seconds(it.message_wait_s),
-    },
+    ACKNOWLEDGED,
+    LOST,
+    DELIVERED_TWICE,
+    OUT_OF_ORDER,
+    REFUSED,
+    WAIT_OF_PUBLISHER,
+    WAIT_OF_MESSAGE,
 ];
 
 /// The figures that are shown only if they are not 0.
-const RARE: [Figure; 3] = [
-    Figure {
-        label: "acknowledged with too few replicas",
-        meaning: "Messages that had fewer replicas at their OK than their topic should have.",
-        value: |it| text::count(it.under_replicated),
-    },
-    Figure {
-        label: "dropped by a policy",
-        meaning: "Acknowledged messages that have expired, or have made room for newer ones.",
-        value: |it| text::count(it.dropped),
-    },
-    Figure {
-        label: "unfinished at the end",
-        meaning: "Acknowledged messages that are still stored when the run ends.",
-        value: |it| text::count(it.unfinished),
-    },
-];
+const RARE: [Figure; 3] = [UNDER_REPLICATED, DROPPED, UNFINISHED];
+
+const UNDER_REPLICATED: Figure = Figure {
+    label: "acknowledged with too few replicas",
+    meaning: "Messages that had fewer replicas at their OK than their topic should have.",
+    field: "under_replicated",
+    amount: |it| Amount::Count(it.under_replicated),
+};
+
+pub(crate) const DROPPED: Figure = Figure {
+    label: "dropped by a policy",
+    meaning: "Acknowledged messages that have expired, or have made room for newer ones.",
+    field: "dropped",
+    amount: |it| Amount::Count(it.dropped),
+};
+
+pub(crate) const UNFINISHED: Figure = Figure {
+    label: "unfinished at the end",
+    meaning: "Acknowledged messages that are still stored when the run ends.",
+    field: "unfinished",
+    amount: |it| Amount::Count(it.unfinished),
+};
 
 const PUBLISHER_WAIT: &str = "longest wait of a publisher";
 pub(crate) const SINGLE_REPLICA: &str = "time with one replica";
@@ -148,6 +181,13 @@ pub(crate) fn sentence(results: &Results) -> String {
             format!("Of {all}, {} lost and {} delivered twice.", some(lost), some(delivered_twice))
         }
     }
+}
+
+/// `12 acknowledged messages were lost`, or `None` if none was.
+pub(crate) fn loss(results: &Results) -> Option<String> {
+    let lost = results.total.lost;
+    let verb = if lost == 1 { "was" } else { "were" };
+    (lost > 0).then(|| format!("{} {verb} lost", counted(lost, "acknowledged message")))
 }
 
 /// Says how the load of named topics was scaled, if it was.

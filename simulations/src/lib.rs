@@ -35,7 +35,8 @@ mod text;
 pub mod what_if;
 
 pub use grapevine_engine::{
-    BlockedLinks, World, coverage, evidence, outcome, plan, results, rng, trace, world,
+    BlockedLinks, World, coverage, evidence, outcome, plan, real_clients, results, rng, trace,
+    world,
 };
 
 #[cfg(test)]

@@ -112,6 +112,14 @@ pub enum Amount {
 }
 
 impl Amount {
+    /// The number without its unit.
+    pub const fn number(self) -> f64 {
+        match self {
+            Self::Ms(number) | Self::Bytes(number) => number,
+            Self::Count(count) => count as f64,
+        }
+    }
+
     /// Text for a table.
     pub fn text(self) -> String {
         match self {

@@ -11,8 +11,10 @@ mod deployment;
 mod drawn;
 mod error;
 mod expand;
+mod fault_table;
 mod faults;
 mod key;
+mod layout;
 mod links;
 mod nodes;
 mod partition;
@@ -27,6 +29,7 @@ pub(crate) use self::deployment::CONSUMER_LAG;
 use self::drawn::{End, PlanRng};
 pub use self::error::ScenarioError;
 use self::error::{Checked, KeyError};
+pub(crate) use self::fault_table::with_listed_faults;
 use self::key::Key;
 pub(crate) use self::plan_file::text as text_of;
 pub use self::schema::SCHEMA;
@@ -128,7 +131,17 @@ impl Scenario {
 
     /// The scenario as TOML, with all changes.
     pub fn to_toml(&self) -> String {
-        self.file.as_table().map(ToString::to_string).unwrap_or_default()
+        self.file.as_table().map(layout::text).unwrap_or_default()
+    }
+
+    /// The keys of the file, unless it is an exact plan.
+    pub(crate) fn table(&self) -> Option<&toml::Table> {
+        self.file.as_table().filter(|_| self.exact.is_none())
+    }
+
+    /// The scenario of the same name with these keys, if they are valid.
+    pub(crate) fn with_table(&self, table: toml::Table) -> Option<Self> {
+        Self::new(table.into(), &self.name).ok()
     }
 
     /// Settings of `simulate report`: the key for the x axis, and the metrics.

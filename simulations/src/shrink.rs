@@ -3,12 +3,14 @@
 //! This is delta debugging over a [`Plan`]. The search removes faults, first by cause and then one
 //! by one. Nodes, traffic and topics follow, then time. A smaller plan counts only if it breaks the
 //! *same* rule, not another one. Random choices have their own keys, so removing a part does not
-//! change the others.
+//! change the others. `file` does the same for a user's scenario, whose words it keeps.
 
 mod edit;
+mod file;
 
 use std::time::{Duration, Instant};
 
+pub use self::file::shrink_file;
 use crate::execute::Execute;
 use crate::outcome::Outcome;
 use crate::plan::{Knobs, Link, Plan};
@@ -32,6 +34,8 @@ pub struct Shrunk {
     pub plan: Plan,
     /// Result of its run.
     pub outcome: Outcome,
+    /// The scenario file that makes this plan, if a file was shrunk and not only its plan.
+    pub text: Option<String>,
     /// Number of runs that the search needed.
     pub runs: u32,
     /// Whether the search finished before its time ran out.
@@ -47,7 +51,7 @@ pub fn shrink(plan: &Plan, rule: &str, budget: Duration, execute: &Execute<'_>) 
     if !breaks(&outcome, rule) {
         return None;
     }
-    let best = Shrunk { plan: plan.clone(), outcome, runs: 1, is_complete: true };
+    let best = Shrunk { plan: plan.clone(), outcome, text: None, runs: 1, is_complete: true };
     let mut search = Search { best, rule, execute, deadline };
     for _ in 0..ROUNDS_MAX {
         let before = search.best.plan.clone();

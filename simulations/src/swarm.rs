@@ -2,6 +2,7 @@
 //! of threads.
 
 pub mod baseline;
+mod messages;
 mod population;
 
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+pub use self::messages::Messages;
 pub use self::population::{Population, Quantiles};
 use crate::execute::Execute;
 use crate::outcome::Outcome;

@@ -137,6 +137,7 @@ pub(crate) struct Host {
     pub(crate) old_chapters: BTreeSet<Chapter>,
     /// Whether its gateway takes no more consumers, because of that stop.
     pub(crate) is_gateway_stopping: bool,
+    pub(crate) member_watch: gateways::MemberWatch,
     /// When that stop began to move its homes (ns of the run).
     pub(crate) leaves_homes_since: u64,
     /// Number of the machine at this place. Each has another address for clients.
@@ -322,8 +323,7 @@ impl Brokers {
 
     /// The greatest replication factor of any topic.
     pub(crate) fn most_replicas(&self) -> usize {
-        let topics = self.plan.deployment.iter().flat_map(|it| &it.topics);
-        topics.flat_map(|it| &it.replicas).copied().max().unwrap_or(self.plan.replicas)
+        self.plan.most_replicas()
     }
 
     /// The durability at a node. Nodes differ only in runs with named topics.
@@ -371,7 +371,7 @@ const RDY_MAX: usize = 8;
 /// RDY of a consumer of a named topic at a gateway. Its jobs take time, and run side by side.
 const NAMED_GATEWAY_RDY: u64 = 200;
 
-fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain) -> Clients {
+pub(crate) fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain) -> Clients {
     let mut clients = Clients::default();
     for topic in 0..topics {
         let deployment = plan.deployment.as_ref().filter(|_| plan.everything.is_none());

@@ -36,6 +36,7 @@ mod network;
 mod oracle;
 pub mod outcome;
 pub mod plan;
+pub mod real_clients;
 pub mod results;
 pub mod rng;
 pub mod span;

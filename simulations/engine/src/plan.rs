@@ -8,6 +8,7 @@
 mod check;
 mod deployment;
 mod everything;
+mod expect;
 mod fault;
 mod jobs;
 mod link;
@@ -22,6 +23,7 @@ pub use deployment::{
     Deployment, NamedTopic, NodeSettings, SIMULATED_BACKLOG_MAX, SIMULATED_RATE_MAX, Scale,
 };
 pub use everything::Everything;
+pub use expect::Expect;
 pub use fault::{Class, DiskFate, DiskTrouble, Fault, Partition, Severity, TimedFault};
 pub use jobs::JobPlan;
 pub use link::{Burst, Delay, Link, LinkRule};
@@ -127,6 +129,14 @@ impl Plan {
     pub fn zone_of(&self, node: usize) -> Option<&str> {
         let zone = self.zones.iter().find(|(_, nodes)| nodes.contains(&node));
         zone.map(|(name, _)| name.as_str())
+    }
+
+    /// The `topology_zone` of a node. It is empty if the plan has no zone for it.
+    pub fn topology_zone(&self, node: usize) -> String {
+        match self.broker.as_ref().map_or(0, |broker| broker.zones) {
+            0 => self.zone_of(node).unwrap_or_default().to_owned(),
+            zones => format!("z{}", node % zones + 1),
+        }
     }
 
     /// Whether two nodes are in one zone.
@@ -410,6 +420,17 @@ impl BrokerPlan {
         self.homes.is_some() || self.deployment.is_some()
     }
 
+    /// The highest replication factor of any topic.
+    pub fn most_replicas(&self) -> usize {
+        let topics = self.deployment.iter().flat_map(|it| &it.topics);
+        topics.flat_map(|it| &it.replicas).copied().max().unwrap_or(self.replicas)
+    }
+
+    /// Whether consumers can use the gateway of this node.
+    pub fn has_gateway_at(&self, node: usize) -> bool {
+        self.gateway && self.deployment.as_ref().is_none_or(|it| !it.nodes[node].lacks_gateway)
+    }
+
     /// Time after the healing by which failovers are over and consumers have caught up. Replicas
     /// may still be missing then.
     pub fn catch_up_time(&self) -> Duration {
@@ -452,35 +473,4 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 /// Default for plans that older builds saved without replicas.
 const fn one() -> usize {
     1
-}
-
-/// Promises of a scenario, in addition to the rules that always hold.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Expect {
-    /// Maximum time from the healing until all agree on the members.
-    pub membership_agree: Option<Duration>,
-    /// Maximum time from the healing until all agree on every topic.
-    pub lookups_agree: Option<Duration>,
-    /// Maximum median time for a change to reach all nodes.
-    pub staleness_p50: Option<Duration>,
-    /// The same for the 99th percentile.
-    pub staleness_p99: Option<Duration>,
-    /// The same for the slowest change.
-    pub staleness_max: Option<Duration>,
-    /// Whether those three limits also apply to the changes during faults.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub staleness_during_faults: bool,
-    /// Maximum time that a producer is listed after it is gone or unreachable.
-    pub phantom_max: Option<Duration>,
-    /// Maximum number of live members declared down although no heavy fault touches them.
-    pub false_down: Option<u64>,
-    /// Maximum bytes per node and second, on average while idle.
-    pub bytes_idle: Option<u64>,
-    /// The same for the 99th percentile of all seconds.
-    pub bytes_p99: Option<u64>,
-    /// Coverage points that some run must reach; see [`crate::coverage`].
-    pub sometimes: Vec<String>,
-    /// Number of runs from which on these points are required.
-    pub sometimes_runs: u64,
 }

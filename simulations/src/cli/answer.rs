@@ -24,6 +24,8 @@ pub(super) struct Answer {
     /// Errors of files that could not be written. They are printed last, so that a broken rule is
     /// reported first and sets the exit code.
     unwritten: Vec<String>,
+    /// The files that were written, and that the text has not named yet.
+    unnamed_files: Vec<String>,
 }
 
 impl Answer {
@@ -54,6 +56,28 @@ impl Answer {
     /// Returns the value, or keeps the error for the end.
     pub(super) fn written<T>(&mut self, result: Result<T, String>) -> Option<T> {
         result.map_err(|error| self.unwritten.push(error)).ok()
+    }
+
+    /// Notes the result of writing a file. Returns whether that has worked.
+    pub(super) fn wrote(&mut self, path: &Path, result: Result<(), String>) -> bool {
+        let is_written = self.written(result).is_some();
+        if is_written {
+            let path = path.strip_prefix(".").unwrap_or(path);
+            self.unnamed_files.push(path.display().to_string());
+        }
+        is_written
+    }
+
+    /// Writes a file, and notes the result.
+    pub(super) fn write(&mut self, path: &Path, text: &str) {
+        self.wrote(path, write(path, text));
+    }
+
+    /// Names the files that were written so far. Call it before the verdict, which comes last.
+    pub(super) fn say_written(&mut self) {
+        for file in std::mem::take(&mut self.unnamed_files) {
+            self.say(&format!("Wrote {file}\n"));
+        }
     }
 
     /// Prints the rest, and returns the exit code. An unwritten file spoils a success.

@@ -59,8 +59,9 @@ pub(super) fn run(args: &BenchArgs, answer: &mut Answer) -> Ending {
     if wanted(Item::Five) {
         let source = Source::open(FIVE.0, &[FIVE.1.to_owned()])?;
         let what = "runs/s: 5 nodes, 60 s, a partition";
-        measurements
-            .push(rate(Item::Five, what, Some(150.0), args.time, jobs, &|seed| source.plan(seed)));
+        // The target is one for gossip alone.
+        let plan = |seed| Plan { broker: None, ..source.plan(seed) };
+        measurements.push(rate(Item::Five, what, Some(150.0), args.time, jobs, &plan));
     }
     if wanted(Item::Chaos) {
         let source = Source::open(CHAOS, &[])?;

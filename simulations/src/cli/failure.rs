@@ -1,6 +1,7 @@
 //! Report of a failure: three lines, a case, and a smaller scenario that also fails.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -11,8 +12,8 @@ use crate::case::{COMMIT, Case};
 use crate::execute::execute;
 use crate::outcome::{Outcome, Violation};
 use crate::plan::Plan;
-use crate::scenario::text_of;
-use crate::shrink::{Shrunk, shrink};
+use crate::scenario::{Scenario, builtin, text_of};
+use crate::shrink::{Shrunk, shrink, shrink_file};
 use crate::text;
 
 /// Everything the user learns about a failure.
@@ -66,15 +67,15 @@ impl Report {
             let content = Case::new(&source.name, &source.text, plan, outcome);
             content.write(&case)
         });
-        let case = answer.written(written).map(|()| case);
+        let case = answer.wrote(&case, written).then_some(case);
         let shrunk = if options.no_shrink {
             Err("not tried (--no-shrink)".to_owned())
         } else if case.is_none() {
             Err("not tried, because no file can be written".to_owned())
         } else {
-            let spinner = answer::spinner("looking for a smaller run that fails in the same way");
-            let found = shrink(plan, &violation.rule, options.shrink_budget, &execute);
-            spinner.finish_and_clear();
+            let scenario = Some(&source.scenario);
+            let found =
+                search(&source.name, scenario, plan, &violation.rule, options.shrink_budget);
             let found = found.ok_or_else(|| "no, the failure did not recur".to_owned());
             found.and_then(|shrunk| {
                 Small::write(&shrunk, &path("min.toml")).map_err(|refusal| format!("no, {refusal}"))
@@ -105,6 +106,26 @@ impl Report {
     }
 }
 
+/// Looks for a smaller run that breaks the same rule. `scenario` is the one that has made the plan,
+/// if that is known, and `name` is how the command line has named it.
+pub(super) fn search(
+    name: &str,
+    scenario: Option<&Scenario>,
+    plan: &Plan,
+    rule: &str,
+    budget: Duration,
+) -> Option<Shrunk> {
+    // Our own swarms draw settings and operations that no key of a scenario can remove.
+    let is_ours = builtin::list().iter().any(|it| it.name == name && it.is_for_developers());
+    let spinner = answer::spinner("looking for a smaller run that fails in the same way");
+    let found = match scenario.filter(|it| it.table().is_some() && !is_ours) {
+        Some(scenario) => shrink_file(scenario, plan.seed, rule, budget, &execute),
+        None => shrink(plan, rule, budget, &execute),
+    };
+    spinner.finish_and_clear();
+    found
+}
+
 /// Creates a folder for results if it does not exist.
 pub(super) fn create_folder(folder: &Path) -> Result<(), String> {
     grapevine_syntax::values::local_path(&folder.to_string_lossy())?;
@@ -128,22 +149,23 @@ fn file_stem(scenario: &str, seed: u64) -> String {
 const NAME_CHARS_MAX: usize = 100;
 
 impl Small {
-    /// Writes a plan as a scenario file for `simulate run`.
+    /// Writes the result of a search as a scenario file for `simulate run`.
     pub(super) fn write(shrunk: &Shrunk, path: &Path) -> Result<Self, String> {
         let plan = &shrunk.plan;
         let fail = text::fail(&shrunk.plan, &shrunk.outcome);
         let text = format!(
             "# FAIL {fail}\n# simulate run --seed {:#x} {} (commit {COMMIT})\n{}",
             plan.seed,
-            path.display(),
-            text_of(plan),
+            path.strip_prefix(".").unwrap_or(path).display(),
+            shrunk.text.clone().unwrap_or_else(|| text_of(plan)),
         );
         answer::write(path, &text)?;
+        let deployment = plan.broker.as_ref().and_then(|broker| broker.deployment.as_ref());
         Ok(Self {
             file: path.to_owned(),
             faults: plan.faults.len(),
             nodes: plan.nodes,
-            topics: plan.topics,
+            topics: deployment.map_or(plan.topics, |it| it.topics.len()),
             runs: shrunk.runs,
             is_complete: shrunk.is_complete,
         })
@@ -186,10 +208,7 @@ mod tests {
     #[test]
     fn a_failure_is_three_lines() {
         let report = Report {
-            fail: Violation {
-                node: Some(3),
-                ..violation("S4", std::time::Duration::from_millis(71_204))
-            },
+            fail: Violation { node: Some(3), ..violation("S4", Duration::from_millis(71_204)) },
             names: Vec::new(),
             repro: "simulate replay --seed 0x3f21 asymmetric-minority".to_owned(),
             case: Some(PathBuf::from("./case-storm-3f21.sim")),

@@ -46,7 +46,10 @@ fn replay(args: &ReplayArgs, plan: &Plan, answer: &mut Answer) -> Result<Outcome
         None => stop.map(|stop| Window::around(stop, node, args.lines)),
     };
     let outcome = Recorders::default().and(trace.as_mut()).and(window.as_mut()).execute(plan);
-    trace.map(|trace| answer.written(trace.finish()));
+    if let Some((trace, path)) = trace.zip(args.trace.as_deref()) {
+        answer.wrote(path, trace.finish());
+    }
+    answer.say_written();
     let miss = expect::miss(plan, &outcome);
     if let Some(miss) = &miss
         && stop == Some(Stop::Invariant)

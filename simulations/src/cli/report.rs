@@ -35,7 +35,8 @@ fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
     bar.finish_and_clear();
     let cases = write_cases(args, &report, answer);
     if let Some(path) = &args.html {
-        answer.written(answer::write(path, &page::convergence(&report)));
+        answer.write(path, &page::convergence(&report));
+        answer.say_written();
     }
     let verdict = if report.missed() > 0 || !report.broken.is_empty() {
         Verdict::Violation
@@ -160,7 +161,8 @@ fn along_an_axis(args: &ReportArgs, name: &str, answer: &mut Answer) -> Ending {
         Sweep::make(&source.scenario, runs, jobs, budget, &|| bar.inc(1)).map_err(refused)?;
     bar.finish_and_clear();
     if let Some(path) = &args.html {
-        answer.written(answer::write(path, &page::sweep(&sweep)));
+        answer.write(path, &page::sweep(&sweep));
+        answer.say_written();
     }
     let verdict = if sweep.points.iter().any(|point| point.failed > 0) {
         Verdict::Violation

@@ -26,7 +26,7 @@ pub(super) fn run(args: &RunArgs, answer: &mut Answer) -> Ending {
     let (outcome, took) = executed(args, &plan, &source, answer)?;
     if let Some(path) = &args.case {
         let case = Case::new(&source.name, &source.text, &plan, &outcome);
-        answer.written(case.write(path));
+        answer.wrote(path, case.write(path));
     }
     let report = Report::make(&source, &plan, &outcome, &args.failures, answer);
     let missed = expect::never_reached(&plan, 1, |point| outcome.stats.coverage.contains(point));
@@ -47,6 +47,7 @@ pub(super) fn run(args: &RunArgs, answer: &mut Answer) -> Ending {
         if let Some(miss) = expect::miss(&plan, &outcome) {
             answer.say(&miss.text(&plan));
         }
+        answer.say_written();
     }
     match &report {
         Some(report) => answer.say(&report.text()),
@@ -83,12 +84,14 @@ fn executed(
     let outcome = recorders.execute(plan);
     let took = started.elapsed();
     spinner.finish_and_clear();
-    trace.map(|trace| answer.written(trace.finish()));
+    if let Some((trace, path)) = trace.zip(args.trace.as_deref()) {
+        answer.wrote(path, trace.finish());
+    }
     if let Some(recording) = recording
         && let Some(path) = &args.html
     {
         let recording = recording.focused(plan, &outcome);
-        answer.written(answer::write(path, &crate::render::html(&recording, plan, &outcome)));
+        answer.write(path, &crate::render::html(&recording, plan, &outcome));
     }
     Ok((outcome, took))
 }

@@ -2,12 +2,11 @@
 
 use serde_json::json;
 
-use super::answer::{self, Answer};
+use super::answer::Answer;
 use super::args::ShrinkArgs;
-use super::failure::{Small, counted};
+use super::failure::{Small, counted, search};
 use super::{Ending, Verdict, source};
-use crate::execute::execute;
-use crate::shrink::shrink;
+use crate::scenario::Scenario;
 use crate::text;
 
 pub(super) fn run(args: &ShrinkArgs, answer: &mut Answer) -> Ending {
@@ -15,9 +14,10 @@ pub(super) fn run(args: &ShrinkArgs, answer: &mut Answer) -> Ending {
     let Some(violation) = &case.violation else {
         return Err(format!("{} broke no rule", args.case.display()));
     };
-    let spinner = answer::spinner("looking for a smaller run that fails in the same way");
-    let found = shrink(&case.plan, &violation.rule, args.budget, &execute);
-    spinner.finish_and_clear();
+    // Another version may have made another plan of the same text.
+    let scenario = Scenario::parse(&case.text, &case.scenario).ok();
+    let scenario = scenario.filter(|scenario| scenario.plan(case.seed) == case.plan);
+    let found = search(&case.scenario, scenario.as_ref(), &case.plan, &violation.rule, args.budget);
     let Some(shrunk) = found else {
         answer.json(json!({ "commit": case.commit }));
         answer.say(&format!(

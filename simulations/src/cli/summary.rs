@@ -7,13 +7,13 @@ use grapevine_engine::rules_off;
 use serde_json::{Value, json};
 
 use crate::execute::PANIC_RULE;
-use crate::expect;
+use crate::expect::{self, Promise};
 use crate::figures::Publishers;
-use crate::metric::{CONVERGE, FALSE_DOWNS, MEASURES, MEMBERS, RENEWALS};
+use crate::metric::{Amount, CONVERGE, FALSE_DOWNS, MEASURES, MEMBERS, RENEWALS};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::results::Results;
-use crate::swarm::{Population, Swarm};
+use crate::swarm::{Messages, Population, Swarm};
 use crate::{figures, text};
 
 /// Width of tables in columns. It fits common terminals.
@@ -81,7 +81,7 @@ pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
         let promised = promises
             .iter()
             .filter(|promise| promise.measures.iter().any(|it| it.name == measure.name));
-        let promised = Vec::from_iter(promised.map(|it| format!("<= {}", it.promised.text())));
+        let promised = Vec::from_iter(promised.map(Promise::limit));
         add(&format!("{}{parts}", measure.label), &measured, &promised.join(", "));
     }
     if !rules_off(plan).is_empty() {
@@ -93,9 +93,11 @@ pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
 /// What has become of the messages of a run, in all topics and in each named one.
 pub(super) fn of_messages(plan: &Plan, results: &Results) -> String {
     let mut all = table();
-    all.set_header(["messages", ""]);
+    all.set_header(["messages", "measured", "expected"]);
+    let promises = expect::of_messages(plan, Some(results));
     for (label, value, _) in figures::of_run(plan, results) {
-        all.add_row(row(label, [value]));
+        let promise = promises.iter().find(|promise| promise.figure == Some(label));
+        all.add_row(row(label, [value, promise.map(Promise::limit).unwrap_or_default()]));
     }
     let mut text = format!("{}\n{all}\n", figures::sentence(results));
     let has_names = plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some());
@@ -159,7 +161,11 @@ fn listed(texts: impl Iterator<Item = String>) -> String {
 
 /// Describes a run without a broken rule in one to three sentences.
 pub(super) fn sentence(plan: &Plan, outcome: &Outcome) -> String {
-    let mut text = held(plan, outcome);
+    let mut text = match outcome.stats.results.as_ref().and_then(figures::loss) {
+        Some(loss) => format!("All rules held, but {loss}.{}", advice_on_loss(plan)),
+        None => "All rules held.".to_owned(),
+    };
+    text += &agreement(plan, outcome);
 
     let off = rules_off(plan);
     if !off.is_empty() {
@@ -175,21 +181,24 @@ pub(super) fn sentence(plan: &Plan, outcome: &Outcome) -> String {
     text
 }
 
-fn held(plan: &Plan, outcome: &Outcome) -> String {
+/// How to make a loss fail, unless the scenario has its own limit.
+pub(super) const fn advice_on_loss(plan: &Plan) -> &'static str {
+    if plan.expect.lost.is_some() { "" } else { " With lost = 0 in [expect], such a run fails." }
+}
+
+fn agreement(plan: &Plan, outcome: &Outcome) -> String {
     let stats = &outcome.stats;
     let nodes = plan.core.as_ref().map_or(plan.nodes, Vec::len);
     let all = if plan.faults.is_empty() { "All" } else { "Once the faults had healed, all" };
     match (stats.members_agreed.map(text::time), stats.lookups_agreed.map(text::time)) {
         (Some(members), Some(lookups)) => format!(
-            "All rules held. {all} {nodes} nodes agreed on membership after {members} and on every \
-             topic after {lookups}."
+            " {all} {nodes} nodes agreed on membership after {members} and on every topic after \
+             {lookups}."
         ),
         _ if plan.heal_at.is_none() => {
-            "All rules held. The faults of this run never heal, so the nodes did not have to \
-             converge."
-                .to_owned()
+            " The faults of this run never heal, so the nodes did not have to converge.".to_owned()
         }
-        _ => "All rules held.".to_owned(),
+        _ => String::new(),
     }
 }
 
@@ -231,8 +240,26 @@ pub(super) fn json_of_swarm(swarm: &Swarm) -> Value {
         "rules_off": swarm.population.rules_off,
         "never_agreed": swarm.population.never_agreed,
         "news": swarm.population.new_points,
+        "results": json_of_messages(&swarm.population.messages),
     });
     with_metrics(value, &swarm.population)
+}
+
+/// The figures of many runs, under the keys that those of one run have. Null without messages.
+fn json_of_messages(messages: &Messages) -> Value {
+    let mut value = Value::Null;
+    for (figure, amounts) in messages.at(SHARES) {
+        let [p50, p95, p99, max] = amounts.map(|amount| match amount {
+            Amount::Count(count) => json!(count),
+            Amount::Ms(_) | Amount::Bytes(_) => json!(amount.number() / 1e3),
+        });
+        value[figure.field] = json!({ "p50": p50, "p95": p95, "p99": p99, "max": max });
+    }
+    if value.is_object() {
+        value["runs_with_loss"] = json!(messages.runs_with_loss());
+        value["worst_seed"] = json!(messages.worst_loss().map(|(_, seed)| format!("{seed:#x}")));
+    }
+    value
 }
 
 fn with_metrics(mut value: Value, population: &Population) -> Value {
@@ -249,6 +276,20 @@ fn with_metrics(mut value: Value, population: &Population) -> Value {
     }
     value["coverage"] = json!(population.coverage);
     value
+}
+
+/// The table of the messages of many runs. It is empty if they have had none.
+pub(super) fn of_messages_in_swarm(swarm: &Swarm) -> String {
+    let rows = swarm.population.messages.at(SHARES);
+    if rows.is_empty() {
+        return String::new();
+    }
+    let mut table = table();
+    table.set_header(["messages in a run", "p50", "p95", "p99", "max"]);
+    for (figure, amounts) in rows {
+        table.add_row(row(figure.label, amounts.map(Amount::text)));
+    }
+    format!("{table}\n")
 }
 
 /// The table of many runs.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use grapevine_format::counted;
 use serde_json::json;
 
 use super::answer::{self, Answer};
@@ -53,7 +54,7 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
         let done = swarm.population.runs / sources.len() as u64;
         let seeds = (settings.seeds.start, settings.seeds.start + done);
         let commit = COMMIT.to_owned();
-        answer.written(Baseline { scenarios, seeds, commit, metrics }.write(path));
+        answer.wrote(path, Baseline { scenarios, seeds, commit, metrics }.write(path));
     }
     let missed = never_reached(&swarm, &sources);
     // A budget may end a swarm, but only after each scenario has had its turn.
@@ -67,7 +68,9 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
     answer.json(summary::json_of_swarm(&swarm));
     answer.json(json!({ "never_reached": missed, "failure": report, "population": compared }));
     if !args.quiet {
+        answer.say(&summary::of_messages_in_swarm(&swarm));
         answer.say(&format!("{}\n{}", summary::of_swarm(&swarm), summary::lines_of_swarm(&swarm)));
+        answer.say_written();
     }
     answer.say(&report.map(|report| report.text()).unwrap_or_default());
     failures(&swarm, &sources, answer);
@@ -164,7 +167,15 @@ fn sentence(swarm: &Swarm, verdict: Verdict, missed: &[String]) -> String {
                     format!(" {} were run twice with identical results.", text::count(repeated))
                 }
             };
-            format!("PASS All rules held in {runs} runs{why}.{twice}\n")
+            let messages = &swarm.population.messages;
+            let loss = messages.worst_loss().map(|(lost, seed)| {
+                format!(
+                    " But {} lost acknowledged messages, up to {} with seed {seed:#x}.",
+                    counted(messages.runs_with_loss(), "run"),
+                    text::count(lost)
+                )
+            });
+            format!("PASS All rules held in {runs} runs{why}.{}{twice}\n", loss.unwrap_or_default())
         }
         Verdict::Undecided if missed.is_empty() => format!(
             "UNDECIDED No rule was broken in {runs} runs, but the time limit was reached before \
@@ -183,7 +194,10 @@ fn sentence(swarm: &Swarm, verdict: Verdict, missed: &[String]) -> String {
             )
         }
         Verdict::Violation => {
-            format!("{} of {runs} runs broke a rule.\n", text::count(swarm.failed))
+            format!(
+                "{} of {runs} runs broke a rule, or missed an expectation.\n",
+                text::count(swarm.failed)
+            )
         }
         Verdict::Nondeterminism | Verdict::Usage => format!(
             "NONDETERMINISM {} of {} runs gave a different result when repeated.\n",

@@ -41,7 +41,7 @@ pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> E
     answer.say(&wrapped("", &overview));
     if let Some(directory) = &args.save {
         for rehearsal in &rehearsals {
-            answer.written(answer::write(&file(directory, rehearsal, "toml"), &rehearsal.text));
+            answer.write(&file(directory, rehearsal, "toml"), &rehearsal.text);
         }
     }
     let (played, recordings) = play_all(args, &rehearsals);
@@ -59,9 +59,10 @@ pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> E
         if let (Some(directory), Some(recording)) = (&args.html, recording) {
             let page =
                 render::html_with_remarks(&recording, &rehearsal.plan, &played.outcome, &remarks);
-            answer.written(answer::write(&file(directory, rehearsal, "html"), &page));
+            answer.write(&file(directory, rehearsal, "html"), &page);
         }
     }
+    answer.say_written();
     let outages = Vec::from_iter(played.iter().map(|it| json_of(it, &to_survive)));
     answer.json(json!({"cluster": overview, "outages": outages, "advice": advice, "notes": notes}));
     Ok(verdict(&played, &rehearsals[0].plan.names, &to_survive, answer))
@@ -69,7 +70,9 @@ pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> E
 
 fn with_changes(mut cluster: Cluster, args: &WhatIfArgs) -> Result<Cluster, String> {
     check_safety(args)?;
-    cluster.settings.has_gateway |= args.gateway;
+    if args.gateway {
+        cluster.set_gateways(true);
+    }
     if args.safety == Some(Safety::Process) {
         cluster.change_replicas(|_| 1);
         cluster.set_min_replicas(1);
@@ -193,7 +196,7 @@ fn notes(cluster: &Cluster, first: &Rehearsal, played: &[Played]) -> Vec<String>
             .to_owned(),
     ];
     let lag = text::time(CONSUMER_LAG);
-    notes.push(match cluster.settings.has_gateway {
+    notes.push(match cluster.has_gateway() {
         true => format!(
             "Each gateway has a consumer of each channel. Its jobs take {lag}, and run side by \
              side."
@@ -204,6 +207,11 @@ fn notes(cluster: &Cluster, first: &Rehearsal, played: &[Played]) -> Vec<String>
             STOCK_POLL.as_secs()
         ),
     });
+    let gateways = Vec::from_iter(cluster.nodes.iter().filter(|node| node.has_gateway));
+    if (1..cluster.nodes.len()).contains(&gateways.len()) {
+        let names = Vec::from_iter(gateways.iter().map(|node| node.name.as_str())).join(", ");
+        notes.push(format!("Only these nodes have a gateway, and all consumers use it: {names}."));
+    }
     notes.extend(cluster.notes.iter().cloned());
     notes.extend(figures::scaling(&first.plan));
     if cluster.zones().is_empty() {

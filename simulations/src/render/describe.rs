@@ -11,10 +11,25 @@ const RUNS_MAX: usize = 6;
 /// Number of ranges in a shortened list.
 const RUNS_SHOWN: usize = 3;
 
-/// `0-2, 5 and 7-9`, or `0-2, 5, 7-9 and 31 more`, or the same with the names of the nodes.
+/// The name of a node that its scenario does not name. A bare number would read as a count.
+fn usual_name(node: usize) -> String {
+    format!("n{}", node + 1)
+}
+
+/// The plan with a name for each node.
+pub(super) fn with_names(plan: &Plan) -> Plan {
+    let mut named = plan.clone();
+    if named.names.is_empty() {
+        named.names = (0..plan.nodes).map(usual_name).collect();
+    }
+    named
+}
+
+/// `n1-n3, n5 and n7-n9`, or `n1-n3, n5, n7-n9 and 31 more`. Other names make no ranges.
 pub(super) fn nodes(plan: &Plan, list: &[usize]) -> String {
-    let (mut parts, sizes) = match plan.names.is_empty() {
-        true => runs(list),
+    let is_usual = |(node, name): (usize, &String)| *name == usual_name(node);
+    let (mut parts, sizes) = match plan.names.iter().enumerate().all(is_usual) {
+        true => runs(list, usual_name),
         false => list.iter().map(|node| (plan.name_of(*node), 1)).unzip(),
     };
     if parts.len() > RUNS_MAX {
@@ -25,24 +40,24 @@ pub(super) fn nodes(plan: &Plan, list: &[usize]) -> String {
     join(&parts)
 }
 
-/// All nodes of a list, never shortened.
+/// The numbers of all nodes of a list, never shortened. The page's script reads them.
 pub(super) fn all_nodes(list: &[usize]) -> String {
-    runs(list).0.join(", ")
+    runs(list, |node| node.to_string()).0.join(", ")
 }
 
 /// Ranges of consecutive nodes as text, with their sizes.
-fn runs(list: &[usize]) -> (Vec<String>, Vec<usize>) {
+fn runs(list: &[usize], name: fn(usize) -> String) -> (Vec<String>, Vec<usize>) {
     let mut sorted = list.to_vec();
     sorted.sort_unstable();
     sorted.dedup();
     let runs = sorted.chunk_by(|one, next| one + 1 == *next).map(|run| match run {
-        [first, .., last] => (format!("{first}\u{2013}{last}"), run.len()),
-        _ => (run[0].to_string(), 1),
+        [first, .., last] => (format!("{}\u{2013}{}", name(*first), name(*last)), run.len()),
+        _ => (name(run[0]), 1),
     });
     runs.unzip()
 }
 
-/// `node 3`, `nodes 0-2`, or `zone b (nodes 3-4)`.
+/// `node n4`, `nodes n1-n3`, or `zone b (nodes n4-n5)`.
 pub(super) fn the_nodes(plan: &Plan, list: &[usize]) -> String {
     let text = format!("node{} {}", if list.len() == 1 { "" } else { "s" }, nodes(plan, list));
     group(plan, list).map_or(text.clone(), |group| format!("{group} ({text})"))
@@ -285,25 +300,25 @@ mod tests {
     #[test]
     fn nodes_are_named_in_runs() {
         let plan = &Plan::calm(100, 0);
-        assert_eq!(nodes(plan, &[0, 1, 2]), "0\u{2013}2");
-        assert_eq!(nodes(plan, &[3, 4]), "3\u{2013}4");
-        assert_eq!(nodes(plan, &[7, 0, 1, 2, 5]), "0\u{2013}2, 5 and 7");
-        assert_eq!(the_nodes(plan, &[3]), "node 3");
+        assert_eq!(nodes(plan, &[0, 1, 2]), "n1\u{2013}n3");
+        assert_eq!(nodes(plan, &[3, 4]), "n4\u{2013}n5");
+        assert_eq!(nodes(plan, &[7, 0, 1, 2, 5]), "n1\u{2013}n3, n6 and n8");
+        assert_eq!(the_nodes(plan, &[3]), "node n4");
         let odd: Vec<usize> = (0..100).filter(|node| node % 3 > 0).collect();
-        assert_eq!(nodes(plan, &odd), "1\u{2013}2, 4\u{2013}5, 7\u{2013}8 and 60 more");
+        assert_eq!(nodes(plan, &odd), "n2\u{2013}n3, n5\u{2013}n6, n8\u{2013}n9 and 60 more");
         assert!(all_nodes(&odd).ends_with("97\u{2013}98"));
     }
 
     #[test]
     fn nodes_and_zones_keep_their_names() {
         let plan = &Plan {
-            names: ["n1", "n2", "n3"].map(str::to_owned).to_vec(),
+            names: ["a1", "b1", "b2"].map(str::to_owned).to_vec(),
             zones: vec![("b".to_owned(), vec![1, 2])],
             ..Plan::calm(3, 0)
         };
         assert_eq!(
             partition(&Partition::Split(vec![vec![1, 2]]), plan, Tense::Past),
-            "zone b (nodes n2 and n3) and node n1 could not reach each other"
+            "zone b (nodes b1 and b2) and node a1 could not reach each other"
         );
     }
 }

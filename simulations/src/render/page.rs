@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use maud::{Markup, PreEscaped, html};
 
+use crate::expect;
 use crate::figures::{self, Publishers};
 use crate::outcome::Outcome;
 use crate::plan::{Class, Plan};
@@ -12,6 +13,7 @@ use crate::render::describe::{self, time};
 use crate::render::recording::Recording;
 use crate::render::scene::Scene;
 use crate::render::{failure, story};
+use crate::results::Results;
 
 const SCRIPTS: [&str; 7] = [
     include_str!("assets/data.js"),
@@ -76,6 +78,8 @@ pub(crate) fn page_with_remarks(
     outcome: &Outcome,
     remarks: &[(&str, &[String])],
 ) -> String {
+    let has_names = !plan.names.is_empty();
+    let plan = &describe::with_names(plan);
     let classes = story::causes(recording, plan).iter().map(|it| it.class).collect();
     let scene = Scene::new(recording, plan, outcome);
     let headline = story::headline(recording, plan, outcome);
@@ -95,7 +99,7 @@ pub(crate) fn page_with_remarks(
                     }
                 }
                 @if scene.gossip { (how()) (traffic(recording)) }
-                (again(recording, plan, outcome))
+                (again(recording, plan, outcome, has_names))
             }
         }
     };
@@ -113,6 +117,9 @@ fn seed(plan: &Plan) -> String {
 
 /// What went wrong in a run, in a few words each.
 fn failures(plan: &Plan, outcome: &Outcome) -> Vec<String> {
+    if let Some(promise) = expect::missed(plan, outcome).filter(|it| it.figure.is_some()) {
+        return vec![format!("Expectation {} failed", promise.key)];
+    }
     if let Some(violation) = &outcome.violation {
         let what = if violation.is_promise() { "Expectation" } else { "Rule" };
         return vec![format!("{what} {} failed", violation.rule)];
@@ -130,6 +137,10 @@ fn failures(plan: &Plan, outcome: &Outcome) -> Vec<String> {
 
 fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -> Markup {
     let failures = failures(plan, outcome);
+    let is_about_messages = outcome.violation.is_none()
+        || expect::missed(plan, outcome).is_some_and(|promise| promise.figure.is_some());
+    // One sentence fits on a phone. The others follow in smaller type.
+    let (first, rest) = headline.split_at(headline.find(". ").map_or(headline.len(), |at| at + 1));
     html! {
         header {
             p class="eyebrow" {
@@ -139,18 +150,38 @@ fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -
                 span { "seed " (seed(plan)) }
                 span { (describe::count(plan.nodes as u64)) " nodes" }
                 span { (time(recording.end)) " simulated" }
-                span { (describe::count(outcome.stats.events)) " events" }
             }
-            @match outcome.stats.results.as_ref().filter(|_| outcome.violation.is_none()) {
+            @match outcome.stats.results.as_ref().filter(|_| is_about_messages) {
                 Some(results) => {
                     h1 { (figures::sentence(results)) }
-                    (list("figures", figures::of_run(plan, results)))
+                    (figures_of_messages(plan, results))
                     p class="lead" { (headline) }
                     (list("figures minor", story::metrics(recording, plan, outcome)))
                 }
                 None => {
-                    h1 { (headline) }
+                    h1 { (first) }
+                    @if !rest.is_empty() { p class="lead" { (rest.trim_start()) } }
                     (list("figures", story::metrics(recording, plan, outcome)))
+                }
+            }
+        }
+    }
+}
+
+/// The figures of messages, each with the scenario's limit if it has one.
+fn figures_of_messages(plan: &Plan, results: &Results) -> Markup {
+    let promises = expect::of_messages(plan, Some(results));
+    html! {
+        dl class="figures" {
+            @for (label, value, meaning) in figures::of_run(plan, results) {
+                div {
+                    dt { (term(label, meaning)) }
+                    dd { (value) }
+                    @if let Some(promise) = promises.iter().find(|it| it.figure == Some(label)) {
+                        dd.limit.missed[promise.is_met == Some(false)] {
+                            "expected at most " (promise.promised.text())
+                        }
+                    }
                 }
             }
         }
@@ -388,7 +419,8 @@ fn traffic(recording: &Recording) -> Markup {
     }
 }
 
-fn again(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
+/// `has_names`: whether the scenario names its nodes.
+fn again(recording: &Recording, plan: &Plan, outcome: &Outcome, has_names: bool) -> Markup {
     html! {
         section {
             h2 { "Reproduce this run" }
@@ -399,6 +431,9 @@ fn again(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
                 None => pre {
                     "grapevine simulate run " (plan.name) " --seed " (seed(plan)) " --html run.html"
                 },
+            }
+            @if !has_names {
+                p class="small" { "Scenario files and flags count nodes from 0, so n1 is node 0." }
             }
             p class="small" { "Fingerprint " code { (format!("{:016x}", outcome.hash)) } }
         }

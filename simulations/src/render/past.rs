@@ -82,13 +82,10 @@ pub(super) fn cause(
 
 /// The sentence about live nodes that were declared dead.
 fn false_deaths(recording: &Recording) -> String {
-    match recording.mistaken {
+    match recording.mistaken.len() {
         0 => " No live node was declared dead.".to_owned(),
-        1 => " A live node was declared dead once.".to_owned(),
-        times => {
-            let times = sentence(&describe::number(times as usize));
-            format!(" {times} times a live node was declared dead.")
-        }
+        1 => " One live node was declared dead.".to_owned(),
+        nodes => format!(" {} live nodes were declared dead.", sentence(&describe::number(nodes))),
     }
 }
 

@@ -39,8 +39,8 @@ pub struct Recording {
     /// For each partition that began: when each side noticed it.
     pub(super) noticed: Vec<Notice>,
     pub(super) healed: Option<u64>,
-    /// How often a node declared a running node dead.
-    pub(super) mistaken: u64,
+    /// The running nodes that some node has declared dead.
+    pub(super) mistaken: BTreeSet<usize>,
     pub(super) end: u64,
     pub(super) history: Option<CausalHistory>,
     /// For each node and owner: epoch and version of the node's replica. Small clusters only.
@@ -217,7 +217,9 @@ impl Recording {
 
     fn member(&mut self, t: u64, node: usize, about: usize, to: MemberChange) {
         let was = self.views.lists(node, about);
-        self.mistaken += u64::from(to == MemberChange::Down && was && self.views.runs(about));
+        if to == MemberChange::Down && was && self.views.runs(about) {
+            self.mistaken.insert(about);
+        }
         self.views.member(t, node, about, to);
         let is = self.views.lists(node, about);
         if was == is {

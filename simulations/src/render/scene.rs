@@ -250,7 +250,7 @@ fn broken(plan: &Plan, outcome: &Outcome) -> Option<Broken> {
 }
 
 /// Whether a plan has an operator's topics and no others, as those of `what-if` have.
-fn is_only_about_messages(plan: &Plan) -> bool {
+pub(super) fn is_only_about_messages(plan: &Plan) -> bool {
     let has_named_topics = plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some());
     has_named_topics && plan.workload.churn == 0.0 && plan.workload.initial == 0
 }

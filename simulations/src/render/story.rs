@@ -11,6 +11,7 @@ use crate::plan::{Class, DiskFate, Fault, Plan};
 use crate::render::describe::{self, sentence, time};
 use crate::render::past;
 use crate::render::recording::{Notice, Recording};
+use crate::render::scene::is_only_about_messages;
 
 /// Maximum number of milestones. Minor ones are removed first.
 const MILESTONES_MAX: usize = 20;
@@ -76,6 +77,7 @@ pub(super) fn causes(recording: &Recording, plan: &Plan) -> Vec<Cause> {
 
 /// Summary of the run in one or two sentences.
 pub fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
+    let plan = &describe::with_names(plan);
     if let Some(violation) = &outcome.violation {
         let name = violation.name.replace('-', " ");
         if violation.is_promise() {
@@ -199,8 +201,7 @@ pub(super) fn metrics(
             "The time until every node had marked all unreachable nodes as down.",
         ));
     }
-    // An operator's page is about messages.
-    if plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some()) {
+    if is_only_about_messages(plan) {
         return metrics;
     }
     let causes = causes(recording, plan);
@@ -213,16 +214,12 @@ pub(super) fn metrics(
             "The time from the end of the last fault until every member list was correct.",
         ));
     }
-    metrics.push((
-        "live nodes declared dead",
-        describe::count(recording.mistaken),
-        "How often a node marked a running node as down, also because of partitions and bad links.",
-    ));
-    if stats.false_downs > 0 || stats.watched.contains("V5") {
+    if stats.false_downs > 0 {
         metrics.push((
-            "... without cause",
+            "false alarms",
             describe::count(stats.false_downs),
-            "Cases with no fault worse than 5 % packet loss. This should be 0.",
+            "How often a running node was marked as down, with no fault worse than 5 % packet \
+             loss.",
         ));
     }
     if stats.idle_bytes > 0.0 {
@@ -235,28 +232,6 @@ pub(super) fn metrics(
             },
             "The gossip traffic of an idle cluster, including headers and encryption.",
         ));
-    }
-    metrics.extend(packet_metrics(recording));
-    metrics
-}
-
-fn packet_metrics(recording: &Recording) -> Vec<(&'static str, String, &'static str)> {
-    let mut metrics = Vec::new();
-    let sent: u64 = recording.traffic.kinds.values().map(|(messages, _)| messages).sum();
-    let lost: u64 = recording.traffic.reasons.values().sum();
-    if sent > 0 {
-        metrics.push((
-            "packets",
-            describe::count(sent),
-            "Gossip packets between nodes, over UDP and TCP. These are not queue messages.",
-        ));
-        if lost > 0 {
-            metrics.push((
-                "packets dropped",
-                describe::count(lost),
-                "Packets that the network dropped.",
-            ));
-        }
     }
     metrics
 }

@@ -46,6 +46,7 @@ type Plane = fn(&Column) -> &Vec<u16>;
 /// The space-time diagram and the heat map, as one picture. Clusters of more than 60 nodes get only
 /// the heat map.
 pub fn svg(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
+    let plan = &crate::render::describe::with_names(plan);
     let scene = Scene::new(recording, plan, outcome);
     let time = Time { end: (recording.end as f64 / 1e6).max(1.0) };
     let mut parts = vec![headline(recording, plan, outcome), time.faults(&scene), time.marks()];
@@ -92,7 +93,7 @@ fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Part {
 /// The end of a node's name, as far as it fits left of its lane.
 fn lane_label(plan: &Plan, node: usize) -> String {
     const CHARS_MAX: usize = 10;
-    let Some(name) = plan.names.get(node) else { return format!("node {node}") };
+    let name = &plan.names[node];
     match name.chars().count().saturating_sub(CHARS_MAX) {
         0 => name.clone(),
         extra => format!("\u{2026}{}", String::from_iter(name.chars().skip(extra + 1))),

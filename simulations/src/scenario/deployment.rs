@@ -165,14 +165,17 @@ fn by_node<T: Copy + TryFrom<i64>>(
 }
 
 fn nodes(tables: &Key<'_>, node_set: &NodeSet, broker: &BrokerPlan) -> Checked<Vec<NodeSettings>> {
-    let usual = NodeSettings { durability: broker.durability, min_replicas: broker.min_replicas };
+    let usual = NodeSettings::new(broker.durability, broker.min_replicas);
     let mut nodes = vec![usual; node_set.nodes];
     for table in tables.items() {
+        let gateway = table.get("gateway");
+        gateway.only_if(broker.gateway, "consumers use no gateways: set broker.gateway = true")?;
         for node in node_set.select_some(&table.get("node"))?.unwrap_or_default() {
             let settings = &mut nodes[node];
             let durability = variant(&table.get("durability"), &Durability::ANY);
             settings.durability = durability.unwrap_or(settings.durability);
             settings.min_replicas = table.count("min_replicas", settings.min_replicas);
+            settings.lacks_gateway = gateway.flag().map_or(settings.lacks_gateway, |has| !has);
         }
     }
     Ok(nodes)

@@ -114,7 +114,7 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
         core: core.or(drawn.core).filter(|_| heals),
         end: end.unwrap_or(heal_at.unwrap_or(context.window.1) + after_heal),
         broker,
-        expect: expect(&file.get("expect"), heals)?,
+        expect: expect(&file.get("expect"), heals, file.has("broker"))?,
         seeds: context.seeds,
         link: context.link,
         link_rules: context.rules,
@@ -413,7 +413,12 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
     }
 }
 
-fn expect(table: &Key<'_>, heals: bool) -> Checked<Expect> {
+fn expect(table: &Key<'_>, heals: bool, has_messages: bool) -> Checked<Expect> {
+    for key in crate::expect::keys_of_messages() {
+        table
+            .get(key)
+            .only_if(has_messages, "the scenario has no messages: add [[broker.topic]]")?;
+    }
     let after_heal = |key: Key<'_>| {
         key.only_if(matches!(key.when(), Some(When::Heal(_))), "write \"heal + 5s\"")?;
         key.only_if(heals, "faults never heal in this run").map(|()| key.time(Duration::ZERO))
@@ -433,6 +438,12 @@ fn expect(table: &Key<'_>, heals: bool) -> Checked<Expect> {
         false_down: table.get("false_down").exact(),
         bytes_idle: bytes.get("idle").exact(),
         bytes_p99: bytes.get("p99").exact(),
+        lost: table.get("lost").exact(),
+        delivered_twice: table.get("delivered_twice").exact(),
+        out_of_order: table.get("out_of_order").exact(),
+        refused: table.get("refused").exact(),
+        publisher_wait: table.get("publisher_wait").draw(),
+        message_wait: table.get("message_wait").draw(),
         sometimes: points.items().filter_map(|it| it.string().map(str::to_owned)).collect(),
         sometimes_runs: table.get("sometimes_runs").exact().unwrap_or(0),
     })

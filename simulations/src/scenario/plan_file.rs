@@ -53,7 +53,7 @@ pub(super) fn read(file: &toml::Value) -> Result<Plan, String> {
 }
 
 /// Writes times as text and leaves out fields that are `None`.
-fn to_file_form(value: Value) -> Value {
+pub(super) fn to_file_form(value: Value) -> Value {
     match value {
         Value::Object(table) => match serde_json::from_value::<Duration>(table.clone().into()) {
             Ok(time) => span::format(time).into(),

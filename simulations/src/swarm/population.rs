@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
+use super::Messages;
 use crate::metric::{MEASURES, Measure};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
@@ -28,6 +29,8 @@ pub struct Population {
     pub never_agreed: u64,
     /// The readings of each [`Measure`], and their sum.
     readings: [(Quantiles, f64); MEASURES.len()],
+    /// What has become of the messages.
+    pub messages: Messages,
     /// Coverage points, with the number of runs that reached each.
     pub coverage: BTreeMap<String, u64>,
     /// New coverage points in each hundred runs.
@@ -94,6 +97,9 @@ impl Population {
         self.never_agreed += u64::from(plan.heal_at.is_some() && stats.lookups_agreed.is_none());
         for (measure, (quantiles, sum)) in MEASURES.iter().zip(&mut self.readings) {
             quantiles.extend((measure.readings)(stats).into_iter().inspect(|it| *sum += it));
+        }
+        if let Some(results) = &stats.results {
+            self.messages.add(plan.seed, &results.total);
         }
         for point in &stats.coverage {
             if !self.coverage.contains_key(point) {

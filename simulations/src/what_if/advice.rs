@@ -96,12 +96,12 @@ fn with_safety(cluster: &Cluster, safety: Safety) -> Cluster {
 
 /// Recommends a gateway, if that at least halves the longest wait of a message.
 fn of_waits(cluster: &Cluster, played: &[Played], outage: &Outage) -> Option<String> {
-    if cluster.settings.has_gateway {
+    if cluster.has_gateway() {
         return None;
     }
     let wait = played.iter().find(|it| it.outage == *outage)?.results()?.total.message_wait_s;
     let mut changed = cluster.clone();
-    changed.settings.has_gateway = true;
+    changed.set_gateways(true);
     let shorter = figures_with(&changed, outage)?.message_wait_s;
     let time = |seconds| text::time(Duration::from_secs_f64(seconds));
     (shorter <= wait / 2.0).then(|| {

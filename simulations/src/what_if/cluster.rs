@@ -51,6 +51,8 @@ pub struct Node {
     pub min_replicas: usize,
     /// Whether it has `-gossip-profile=wan`.
     pub is_wan: bool,
+    /// Whether it has a gateway. If any node has one, consumers are taken to use gateways.
+    pub has_gateway: bool,
 }
 
 /// One topic, or several that are alike.
@@ -111,8 +113,6 @@ pub struct Settings {
     pub drain_on_stop: Duration,
     /// `-mem-queue-size`.
     pub mem_queue_size: u64,
-    /// Whether the nodes have a gateway, which consumers are then taken to use.
-    pub has_gateway: bool,
 }
 
 impl Cluster {
@@ -123,6 +123,17 @@ impl Cluster {
             zones.entry(&node.zone).or_default().push(index);
         }
         zones
+    }
+
+    pub(crate) fn has_gateway(&self) -> bool {
+        self.nodes.iter().any(|node| node.has_gateway)
+    }
+
+    /// Gives each node a gateway, or takes them all away.
+    pub(crate) fn set_gateways(&mut self, has_gateway: bool) {
+        for node in &mut self.nodes {
+            node.has_gateway = has_gateway;
+        }
     }
 
     /// Changes the replication factor of each topic at each node.

@@ -135,6 +135,10 @@ fn keep_few_nodes(cluster: &mut Cluster, wanted: &[usize]) {
         let is_synced = cluster.nodes[node].durability == crate::plan::Durability::Fsync;
         (replicas, !backlog.lacks_replicas(), is_synced, std::cmp::Reverse(backlog.messages))
     });
+    // Without a gateway, the consumers of the model would be of another kind than the real ones.
+    let gateway = order.iter().copied().find(|node| cluster.nodes[*node].has_gateway);
+    let has_gateway = wanted.iter().any(|node| cluster.nodes[*node].has_gateway);
+    let wanted = Vec::from_iter(wanted.iter().copied().chain(gateway.filter(|_| !has_gateway)));
     order.sort_by_key(|node| !wanted.contains(node));
     let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
     let mut with_turns = Vec::from_iter(order.into_iter().map(|node| {

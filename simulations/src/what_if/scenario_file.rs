@@ -86,7 +86,7 @@ fn of_broker(cluster: &Cluster, outage: &Outage) -> String {
     add("drain_on_stop", time(settings.drain_on_stop));
     add("mem_queue_size", number(settings.mem_queue_size));
     add("consumers", 1.into());
-    if settings.has_gateway {
+    if cluster.has_gateway() {
         add("gateway", true.into());
     } else {
         add("consumer_poll", time(STOCK_POLL));
@@ -103,6 +103,12 @@ fn of_broker(cluster: &Cluster, outage: &Outage) -> String {
                 node.min_replicas
             );
         }
+    }
+    let all = 0..cluster.nodes.len();
+    let without_gateway = Vec::from_iter(all.filter(|node| !cluster.nodes[*node].has_gateway));
+    if cluster.has_gateway() && !without_gateway.is_empty() {
+        let nodes = selection(cluster, &without_gateway);
+        text += &format!("\n[[broker.node]]\nnode = {nodes}\ngateway = false\n");
     }
     let policies = grapevine_syntax::parse_policies(&cluster.policies).unwrap_or_default();
     for topic in &cluster.topics {

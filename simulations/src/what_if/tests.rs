@@ -14,6 +14,7 @@ fn cluster(replicas: usize, durability: Durability) -> Cluster {
         durability,
         min_replicas: 1,
         is_wan: false,
+        has_gateway: true,
     };
     Cluster {
         nodes: (0..5).map(node).collect(),
@@ -25,7 +26,6 @@ fn cluster(replicas: usize, durability: Durability) -> Cluster {
             replication_timeout: Duration::from_secs(1),
             drain_on_stop: Duration::ZERO,
             mem_queue_size: 10_000,
-            has_gateway: true,
         },
         notes: Vec::new(),
     }
@@ -174,7 +174,7 @@ fn each_topic_follows_its_own_policies() {
     assert!(logs.publisher_wait_s < 0.1, "{logs:?}");
 
     // Without gateways, messages wait long enough to expire: until their consumers' next poll.
-    cluster.settings.has_gateway = false;
+    cluster.set_gateways(false);
     let restart = play(&cluster, "rolling-restart");
     let [orders, logs] = [0, 1].map(|index| restart.results().unwrap().topics[index].figures);
     assert_eq!([orders.lost, orders.dropped, logs.lost], [0; 3]);
@@ -276,7 +276,7 @@ fn a_guard_that_selects_no_outage_is_refused() {
 fn stock_consumers_miss_a_restarted_node_until_their_next_lookup_and_a_gateway_does_not() {
     let mut cluster = cluster(2, Durability::Kernel);
     assert!(figures(&cluster, "rolling-restart").message_wait_s < 3.0);
-    cluster.settings.has_gateway = false;
+    cluster.set_gateways(false);
     for name in ["rolling-restart", "crash-n1"] {
         assert!(figures(&cluster, name).message_wait_s > 25.0, "{name}");
     }
@@ -290,7 +290,7 @@ fn advice_on_duplicates_names_a_setting_that_a_run_has_found_to_help() {
     let mut cluster = cluster(1, Durability::Kernel);
     assert_eq!(figures(&cluster, "rolling-restart").delivered_twice, 0, "gateways keep jobs");
     // A restart repeats what was finished since the last checkpoint, unless a replica knows of it.
-    cluster.settings.has_gateway = false;
+    cluster.set_gateways(false);
     let advice = advice(&cluster, &[play(&cluster, "crash-n1")]);
     let names_it = |it: &String| it.contains("delivered twice") && it.contains("`safety");
     assert!(advice.iter().any(names_it), "{advice:?}");
@@ -329,4 +329,15 @@ fn the_page_says_that_publishers_never_recover_and_leaves_gossip_out() {
     for part in ["All rules held", "<h2>Gossip traffic", "How failure detection works"] {
         assert!(!page.contains(part), "{part}");
     }
+}
+
+#[test]
+fn messages_wait_when_the_only_gateway_is_lost() {
+    let mut cluster = cluster(2, Durability::Kernel);
+    cluster.topics[0].rate = 10.0;
+    cluster.set_gateways(false);
+    cluster.nodes[0].has_gateway = true;
+    let figures = rehearsal(&cluster, "lose-node-n1").play(None).results().unwrap().total;
+    assert!(figures.lost == 0 && figures.unfinished > 0, "{figures:?}");
+    assert!(figures.message_wait_s > 20.0, "{figures:?}");
 }

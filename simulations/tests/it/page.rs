@@ -33,14 +33,14 @@ fn a_split_brain_is_described_in_plain_words() {
     let outcome = feed.play(&mut recording);
     assert_eq!(
         headline(&recording, &feed.plan, &outcome),
-        "For 30 s nodes 0\u{2013}2 and 3\u{2013}4 could not reach each other. Each side detected \
+        "For 30 s nodes n1\u{2013}n3 and n4\u{2013}n5 could not reach each other. Each side detected \
          the partition within 5.2 s and continued to answer lookups. 1.2 s after the partition \
          healed, all five agreed again."
     );
     let page = html(&recording, &feed.plan, &outcome);
     show("split.html", &page);
     assert!(
-        page.contains("Nodes 3\u{2013}4 marked the unreachable nodes as down"),
+        page.contains("Nodes n4\u{2013}n5 marked the unreachable nodes as down"),
         "a chapter per side"
     );
 }
@@ -58,7 +58,7 @@ fn a_broken_rule_is_shown_with_what_led_to_it() {
     });
     let page = page(&feed);
     show("broken.html", &page);
-    for text in ["After 22 s node 3 broke a rule: lost key.", "What led to it", "receives "] {
+    for text in ["After 22 s node n4 broke a rule: lost key.", "What led to it", "receives "] {
         assert!(page.contains(text), "{text}");
     }
 }
@@ -159,7 +159,7 @@ fn the_picture_alone_is_an_svg_in_which_names_are_text() {
     let picture = svg(&recording, &feed.plan, &outcome);
     show("split.svg", &picture);
     assert!(picture.contains("a&lt;b &amp; c") && !picture.contains("a<b"));
-    assert!(picture.contains(">lists 0\u{2013}2<") && picture.contains(">lists 3\u{2013}4<"));
+    assert!(picture.contains(">lists n1\u{2013}n3<") && picture.contains(">lists n4\u{2013}n5<"));
     let open = picture.matches("<rect").count() + picture.matches("<path").count();
     let closed = picture.matches("</rect>").count() + picture.matches("</path>").count();
     assert_eq!(closed, open, "every shape is closed");
@@ -217,7 +217,7 @@ fn a_browser_draws_the_run_and_has_nothing_to_complain_about() {
         "Lookup errors of each node",
         "class=\"fault cut\"",
         "class=\"ring\"",
-        "lists 0\u{2013}2",
+        "lists n1\u{2013}n3",
         "Cannot reach",
         "5 nodes",
     ] {

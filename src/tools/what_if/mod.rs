@@ -257,10 +257,6 @@ impl Found {
             replication_timeout: self.greatest("replication_timeout", |it| it.replication_timeout),
             drain_on_stop: self.greatest("drain_on_stop", |it| it.drain_on_stop),
             mem_queue_size: self.greatest("mem_queue_size", |it| it.mem_queue_size),
-            has_gateway: self
-                .nodes
-                .iter()
-                .any(|it| it.options.gateway || !it.options.gateway_tcp_address.is_off()),
         }
     }
 
@@ -292,6 +288,7 @@ impl FoundNode {
             min_replicas: self
                 .fitted(usize::try_from(options.min_replicas).unwrap_or(usize::MAX), nodes),
             is_wan: options.gossip.profile == Profile::Wan,
+            has_gateway: options.gateway || !options.gateway_tcp_address.is_off(),
         }
     }
 }

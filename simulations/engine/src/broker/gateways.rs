@@ -2,12 +2,14 @@
 //! topic. The shipped [`InFlightTable`](grapevine_gateway::InFlightTable) decides for a session.
 
 mod leg;
+mod member_watch;
 mod pipe;
 mod session;
 
 use std::collections::BTreeMap;
 
 pub(crate) use self::leg::{Command, Frame, Leg};
+pub(crate) use self::member_watch::{MemberProcess, MemberWatch};
 pub(crate) use self::pipe::Pipe;
 pub(crate) use self::session::Session;
 

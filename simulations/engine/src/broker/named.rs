@@ -9,6 +9,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{HomeRole, SavedHomes, Term};
 
+use super::observer::{NewMessage, Observer};
 use super::workers::WorkerLedger;
 use super::{LocalTopic, names};
 use crate::plan::{Deployment, NamedTopic, Plan, Scale};
@@ -28,6 +29,19 @@ const LAST_POLL_BEFORE_FAULT: Duration = Duration::from_secs(1);
 
 /// Fewest publishers of a topic. Each has one key, and one message under way.
 const PUBLISHERS_MIN: usize = 20;
+
+/// Pause before a publisher sends a message again.
+pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A message of a backlog, before a publisher gets it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BacklogMessage {
+    /// The turn of its publisher.
+    pub(crate) turn: usize,
+    /// Number of real messages that it stands for.
+    pub(crate) weight: f64,
+    pub(crate) is_unreplicated: bool,
+}
 
 /// One publisher of one topic.
 #[derive(Debug, Default)]
@@ -152,9 +166,14 @@ impl NamedTopics {
     }
 
     /// The time from `now` (ns of the run) until a consumer is done with a message.
-    pub(crate) fn work_time(&self, number: u64, now: u64) -> Duration {
+    pub(crate) fn work_time(&self, number: u64, is_at_gateway: bool, now: u64) -> Duration {
+        if is_at_gateway {
+            return self.deployment.consumer_lag;
+        }
         let made_at = self.messages.get(number as usize).map_or(0, |made| made.at);
-        self.deployment.consumer_lag.saturating_sub(Duration::from_nanos(now - made_at))
+        self.deployment
+            .consumer_lag
+            .saturating_sub(Duration::from_nanos(now.saturating_sub(made_at)))
     }
 
     /// The publisher of a topic whose turn it is. Turns go through the nodes in order.
@@ -172,9 +191,43 @@ impl NamedTopics {
         (publisher as usize + errors) % self.deployment.nodes.len()
     }
 
-    /// Gives a publisher a new message. Returns the number of that.
-    pub(crate) fn make(&mut self, publisher: u32, now: u64) -> u64 {
+    /// The number of publishers of all topics.
+    pub(crate) const fn publisher_count(&self) -> usize {
+        self.publishers.len()
+    }
+
+    /// The messages that stand for the backlog of a topic at one node.
+    pub(crate) fn backlog(&self, at: LocalTopic) -> Vec<BacklogMessage> {
+        let topic = self.topic(at.topic);
+        let all = topic.backlog[at.node];
+        let unreplicated = topic.unreplicated[at.node];
+        // Both parts together take about as many simulated messages as one would.
+        let share = Scale::of_backlog(all) as f64 / all.max(1) as f64;
+        let mut messages = Vec::new();
+        for (real, is_unreplicated) in [(unreplicated, true), (all - unreplicated, false)] {
+            let simulated = Scale::of_backlog((real as f64 * share).ceil() as u64);
+            messages.extend((0..simulated as usize).map(|round| BacklogMessage {
+                turn: at.node + round * self.deployment.nodes.len(),
+                weight: real as f64 / simulated as f64,
+                is_unreplicated,
+            }));
+        }
+        messages
+    }
+
+    /// Gives a publisher a new message, which stands for `weight` real ones. Returns its number.
+    pub(crate) fn make(
+        &mut self,
+        observer: &mut Observer,
+        publisher: u32,
+        weight: f64,
+        now: u64,
+    ) -> u64 {
         let number = self.messages.len() as u64;
+        let topic = self.topic_of(publisher);
+        observer.add(NewMessage { number, topic, key: Some(u64::from(publisher)), weight }, now);
+        // It is owed to each channel, whatever the node that stores it knows.
+        observer.stored(&[number], &self.channels(topic));
         self.messages.push(Made { publisher, at: now, is_unreplicated: false });
         self.publishers[publisher as usize].queue.push_back(number);
         number
@@ -210,15 +263,22 @@ impl NamedTopics {
     }
 
     /// Notes the `OK` for a publisher's oldest message.
-    pub(crate) fn acknowledged(&mut self, publisher: u32) {
+    pub(crate) fn acknowledged(&mut self, observer: &mut Observer, publisher: u32, now: u64) {
         let publisher = &mut self.publishers[publisher as usize];
-        publisher.queue.pop_front();
+        if let Some(number) = publisher.queue.pop_front() {
+            observer.acknowledged(number, now);
+        }
         publisher.errors = 0;
     }
 
     /// Notes an error for it.
-    pub(crate) fn refused(&mut self, publisher: u32) {
-        self.publishers[publisher as usize].errors += 1;
+    pub(crate) fn refused(&mut self, observer: &mut Observer, publisher: u32, now: u64) {
+        let publisher = &mut self.publishers[publisher as usize];
+        publisher.errors += 1;
+        // Real clients would have sent the other messages side by side, and got the same error.
+        for &number in &publisher.queue {
+            observer.refused(number, now);
+        }
     }
 
     /// Notes what a node does for a topic. Returns whether that has changed.

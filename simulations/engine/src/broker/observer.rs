@@ -84,6 +84,8 @@ struct Message {
     is_stored: bool,
     /// Whether a fault has taken it from a queue and left it on no disk.
     is_destroyed: bool,
+    /// Whether a rule has found it lost.
+    is_known_lost: bool,
     is_under_replicated: bool,
     is_duplicated: bool,
     is_out_of_order: bool,
@@ -206,6 +208,7 @@ impl Observer {
             finished_at: now,
             is_stored: false,
             is_destroyed: false,
+            is_known_lost: false,
             is_under_replicated: false,
             is_duplicated: false,
             is_out_of_order: false,
@@ -338,6 +341,22 @@ impl Observer {
         }
     }
 
+    /// Counts these messages as lost, whatever else could explain their absence.
+    pub(crate) fn note_lost(&mut self, numbers: impl IntoIterator<Item = u64>) {
+        for number in numbers {
+            if let Some(message) = self.message(number) {
+                message.is_known_lost = true;
+            }
+        }
+    }
+
+    /// The acknowledged messages of a topic that a channel has not finished, oldest first.
+    pub(crate) fn missing(&self, topic: u32, channel: u32) -> Vec<u64> {
+        let of_topic = self.messages.iter().filter(|it| it.new.topic == topic);
+        let missing = of_topic.filter(|it| it.missing_channels().contains(&Some(channel)));
+        missing.map(|it| it.new.number).collect()
+    }
+
     /// Whether any acknowledged message is unfinished.
     pub(crate) fn misses_any(&self) -> bool {
         self.messages.iter().any(|message| !message.missing_channels().is_empty())
@@ -363,6 +382,9 @@ impl Observer {
             queue.map(|(_, left)| *left -= 1).is_some()
         };
         let fate_of = |message: &Message| {
+            if message.is_known_lost {
+                return Fate::Lost;
+            }
             let fates = message.missing_channels().into_iter().map(|channel| {
                 if message.is_queued_for(channel) {
                     Fate::Unfinished
@@ -477,6 +499,15 @@ mod tests {
         observer.found([3], Place::Channel(0));
         let Figures { acknowledged, lost, dropped, unfinished, .. } = figures(&mut observer);
         assert_eq!([acknowledged, lost, dropped, unfinished], [500, 200, 100, 100]);
+    }
+
+    #[test]
+    fn a_message_that_a_rule_finds_lost_is_not_counted_as_dropped() {
+        let mut observer = acknowledged(2, 1.0);
+        observer.dropped(0, None, 4);
+        observer.note_lost([1]);
+        let Figures { lost, dropped, .. } = figures(&mut observer);
+        assert_eq!([lost, dropped], [1, 1]);
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub(crate) mod replication;
 mod topic;
 
 use consumers::Woken;
-pub(crate) use consumers::{Answer, Delivered};
+pub(crate) use consumers::{Answer, Delivered, Nearness};
 pub(crate) use files::NoLog;
 pub(crate) use machine::Machine;
 pub(crate) use options::{Options, TopicOptions};

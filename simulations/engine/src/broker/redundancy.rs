@@ -59,6 +59,11 @@ impl Redundancy {
         self.primaries.insert(chapter.clone(), node)
     }
 
+    /// Whether this node is the last one that has begun to deliver a chapter.
+    pub(crate) fn is_primary(&self, chapter: &Chapter, node: usize) -> bool {
+        self.primaries.get(chapter) == Some(&node)
+    }
+
     pub(crate) fn add_takeover(&mut self, takeover: Takeover) {
         let mut recent =
             self.takeovers.iter().rev().take_while(|it| takeover.at_s - it.at_s < TOGETHER_S);

@@ -43,6 +43,8 @@ struct Published {
     delay: Duration,
     /// The time of its `OK`, or of its last return from the dead letters. `u64::MAX`: no `OK` yet.
     last_stored_at: u64,
+    /// When a primary that was delivering already has last got its record from another node.
+    reached_primary_at: Option<u64>,
 }
 
 /// One message in one channel.
@@ -137,7 +139,8 @@ impl WorkerLedger {
     }
 
     pub(crate) fn sent(&mut self, number: u64, delay: Duration, now: u64) {
-        let first = Published { sent_at: now, delay, last_stored_at: u64::MAX };
+        let first =
+            Published { sent_at: now, delay, last_stored_at: u64::MAX, reached_primary_at: None };
         self.messages.entry(number).or_insert(first);
     }
 
@@ -145,12 +148,20 @@ impl WorkerLedger {
         self.messages.entry(number).and_modify(|it| it.last_stored_at = now);
     }
 
+    /// Notes that a primary gets the records of these messages only after it has begun to deliver.
+    pub(crate) fn reached_primary(&mut self, numbers: impl Iterator<Item = u64>, now: u64) {
+        for number in numbers {
+            self.messages.entry(number).and_modify(|it| it.reached_primary_at = Some(now));
+        }
+    }
+
     pub(crate) fn policy_set(&mut self, rules: Rules) {
         self.policies.push(rules);
     }
 
     pub(crate) fn requested(&mut self, channel: Option<u32>, effect: Effect, now: u64) {
-        self.requests.add(now, channel, effect, self.faults.nodes_absent_since(now));
+        let has_absent_nodes = self.faults.is_in_outage() || self.faults.is_partitioned(now);
+        self.requests.add(now, channel, effect, has_absent_nodes);
     }
 
     /// Notes a crash or a partition, which `lasts` so long. It may repeat the jobs of that time,
@@ -214,9 +225,7 @@ impl WorkerLedger {
         // A replay gets the original of a returned dead letter, and never its copy.
         let replays = match job.returned_ids.contains(&id) {
             true => 0,
-            false => {
-                self.requests.count_replays(channel, published.last_stored_at, published.sent_at)
-            }
+            false => self.requests.count_replays(channel, published, published.sent_at),
         };
         let is_replayed = replays > 0;
         // A publish in a fault's time may be stored twice.
@@ -271,8 +280,8 @@ impl WorkerLedger {
             return broken(STAYS_FINISHED, format!("attempts={attempts} replays={replays}"));
         }
 
-        let stored_at = self.messages[&number].last_stored_at;
-        let may_be_replayed = |since| self.requests.may_replay(channel, stored_at, since);
+        let published = self.messages[&number];
+        let may_be_replayed = |since| self.requests.may_replay(channel, published, since);
         let Some(requeue) = history.requeue.filter(|it| !may_be_replayed(it.of.began_at)) else {
             return Ok(());
         };
@@ -380,9 +389,11 @@ impl WorkerLedger {
     }
 
     /// W4: each acknowledged job has ended, unless it was dropped as the manual says. `is_waiting`
-    /// tells whether an operator can still find it in its channel.
-    pub(crate) fn all_ended(&self, is_waiting: impl Fn(u64, u32) -> bool) -> Result<(), Violation> {
+    /// tells whether an operator can still find it in its channel. Returns the number of each
+    /// message that breaks the rule, with its violation.
+    pub(crate) fn lost_jobs(&self, is_waiting: impl Fn(u64, u32) -> bool) -> Vec<(u64, Violation)> {
         let unseen = Job::default();
+        let mut lost = Vec::new();
         for (&number, _) in self.messages.iter().filter(|(_, it)| it.last_stored_at < u64::MAX) {
             for channel in 0..self.channels {
                 let job = self.jobs.get(&(number, channel)).unwrap_or(&unseen);
@@ -395,11 +406,11 @@ impl WorkerLedger {
                     let is_returned = job.returned_at.is_some();
                     let what =
                         format!("channel=c{channel} message={number} returned={is_returned}");
-                    return Err(ENDS.broken(0, what));
+                    lost.push((number, ENDS.broken(0, what)));
                 }
             }
         }
-        Ok(())
+        lost
     }
 
     /// Whether an operator may have dropped a job.

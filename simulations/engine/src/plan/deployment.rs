@@ -48,6 +48,16 @@ pub struct NodeSettings {
     pub durability: Durability,
     /// `--min-replicas`.
     pub min_replicas: usize,
+    /// Whether the node has no gateway, although consumers use those of other nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_gateway: bool,
+}
+
+impl NodeSettings {
+    /// The settings of a node that has a gateway if consumers use gateways.
+    pub const fn new(durability: Durability, min_replicas: usize) -> Self {
+        Self { durability, min_replicas, lacks_gateway: false }
+    }
 }
 
 /// A topic with its real load.
@@ -90,8 +100,13 @@ pub struct Scale {
 impl Deployment {
     /// The scale of one of its topics.
     pub fn scale(&self, topic: &NamedTopic) -> Scale {
+        self.scale_within(topic, SIMULATED_RATE_MAX)
+    }
+
+    /// The same for a run that publishes about `rate_max` messages a second at most.
+    pub fn scale_within(&self, topic: &NamedTopic, rate_max: f64) -> Scale {
         let least = RATE_PER_NODE_MIN * self.nodes.len() as f64;
-        let most = least.max(SIMULATED_RATE_MAX / self.topics.len() as f64);
+        let most = least.max(rate_max / self.topics.len() as f64);
         let is_idle = topic.rate == 0.0;
         let rate = if is_idle { 0.0 } else { topic.rate.clamp(least, most) };
         Scale {
@@ -149,7 +164,7 @@ mod tests {
         let deployment = Deployment {
             topics: vec![topic.clone()],
             policies: String::new(),
-            nodes: vec![NodeSettings { durability: Durability::Kernel, min_replicas: 1 }; 3],
+            nodes: vec![NodeSettings::new(Durability::Kernel, 1); 3],
             consumer_lag: Duration::from_secs(1),
             consumer_poll: None,
             replication_timeout: Duration::from_secs(1),

@@ -72,7 +72,7 @@ impl Everything {
         let deployment = Deployment {
             topics: vec![topic],
             policies: policies(rng.draw(&[1]), replicas),
-            nodes: vec![NodeSettings { durability, min_replicas }; nodes],
+            nodes: vec![NodeSettings::new(durability, min_replicas); nodes],
             consumer_lag: Duration::ZERO,
             consumer_poll: None,
             replication_timeout: Duration::from_secs(1),

@@ -38,6 +38,7 @@ mod jobs;
 mod keyed_publishers;
 mod leases;
 mod legs;
+mod lost_members;
 mod messages;
 mod named;
 mod operators;

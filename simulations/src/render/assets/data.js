@@ -60,7 +60,8 @@ const sightClass = k => k === DARK ? 'dark' : k === RIGHT ? 'right' : k === CHAN
 const domain = D.names[0]?.match(/\.[a-z].*/i)?.[0];
 const sharesDomain = domain && D.names.every(name => name.endsWith(domain));
 const names = D.names.map(name => sharesDomain ? name.slice(0, -domain.length) : name);
-const nameOf = node => names[node] ?? '' + node;
+const nameOf = node => names[node];
+const isNumbered = names.every((name, node) => name === `n${node + 1}`);
 // Where a name first differs from all others, and the word around that: the 2 of nsq-2.east.
 const distinctWord = (name, others) => {
   let at = 0;
@@ -78,8 +79,8 @@ const runList = (nodes, most = RUNS_MAX) => {
   let shown = 0;
   for (let i = 0; i < sorted.length;) {
     let j = i;
-    while (!D.names.length && j + 1 < sorted.length && sorted[j + 1] === sorted[j] + 1) j++;
-    parts.push(j > i ? sorted[i] + '\u2013' + sorted[j] : esc(nameOf(sorted[i])));
+    while (isNumbered && j + 1 < sorted.length && sorted[j + 1] === sorted[j] + 1) j++;
+    parts.push(j > i ? nameOf(sorted[i]) + '\u2013' + nameOf(sorted[j]) : esc(nameOf(sorted[i])));
     if (parts.length <= RUNS_SHOWN) shown = j + 1;
     i = j + 1;
   }

@@ -19,7 +19,7 @@ const labelWidth = text => ruler.measureText(text).width;
 
 function layout(width) {
   const narrow = width < 600, n = D.n;
-  const lanes = D.grouped ? (n > 400 && D.groups.length < 2 ? [] : D.groups) : D.order.map(node => ({ label: names[node] ?? (narrow || n > 24 ? '' : 'node ') + node, nodes: [node] }));
+  const lanes = D.grouped ? (n > 400 && D.groups.length < 2 ? [] : D.groups) : D.order.map(node => ({ label: names[node], nodes: [node] }));
   const pitch = D.grouped ? 66 : n <= 6 ? (narrow ? 42 : 50) : n <= 12 ? 36 : n <= 24 ? 24 : 14;
   const longest = Math.max(...lanes.map(lane => lane.label.length), 1);
   const widest = Math.max(...[...lanes.map(lane => lane.label), ...D.places].map(labelWidth));

@@ -6,6 +6,7 @@ use grapevine_broker::{Notifier, WorkerState};
 use grapevine_leases::WireLease;
 use grapevine_protocol::frame::Notification;
 
+use super::MemberProcess;
 use super::pipe::Pipe;
 use crate::broker::Subscription;
 use crate::broker::process::{Answer, Delivered};
@@ -48,6 +49,8 @@ pub(crate) struct Leg {
     consumer: u32,
     gateway: usize,
     to: Subscription,
+    /// The processes of the gateway and of the node.
+    processes: [MemberProcess; 2],
     commands: Pipe<Command>,
     frames: Pipe<Frame>,
     notifier: Notifier,
@@ -55,24 +58,27 @@ pub(crate) struct Leg {
     numbers: BTreeMap<u64, u64>,
     /// The numbers of those that the consumer has got since its last answer.
     unanswered: Vec<u64>,
-    /// Whether the node has taken the gateway for alive at its last look.
-    was_gateway_alive: bool,
     /// Whether the consumer is gone, and the gateway gives back what still arrives.
     is_returning: bool,
 }
 
 impl Leg {
-    pub(crate) fn new(consumer: u32, gateway: usize, to: Subscription) -> Self {
+    pub(crate) fn new(
+        consumer: u32,
+        gateway: usize,
+        to: Subscription,
+        processes: [MemberProcess; 2],
+    ) -> Self {
         Self {
             consumer,
             gateway,
             to,
+            processes,
             commands: Pipe::new(),
             frames: Pipe::new(),
             notifier: Notifier::default(),
             numbers: BTreeMap::new(),
             unanswered: Vec::new(),
-            was_gateway_alive: false,
             is_returning: false,
         }
     }
@@ -88,6 +94,14 @@ impl Leg {
     /// Its subscription at the node.
     pub(crate) const fn to(&self) -> Subscription {
         self.to
+    }
+
+    pub(crate) const fn gateway_process(&self) -> MemberProcess {
+        self.processes[0]
+    }
+
+    pub(crate) const fn node_process(&self) -> MemberProcess {
+        self.processes[1]
     }
 
     pub(crate) const fn commands(&mut self) -> &mut Pipe<Command> {
@@ -123,11 +137,6 @@ impl Leg {
     /// The number of a message that the node has sent on this leg.
     pub(crate) fn number_of(&self, id: u64) -> u64 {
         *self.numbers.get(&id).expect("a gateway answers on the leg that brought the message")
-    }
-
-    /// Notes what the node's gossip says of the gateway. Returns whether that has just gone down.
-    pub(crate) const fn has_gateway_gone(&mut self, is_alive: bool) -> bool {
-        std::mem::replace(&mut self.was_gateway_alive, is_alive) && !is_alive
     }
 
     pub(crate) const fn is_returning(&self) -> bool {

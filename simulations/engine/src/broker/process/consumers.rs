@@ -24,6 +24,14 @@ pub(super) struct Woken(Mutex<Vec<u64>>);
 struct Wake {
     conn: u64,
     woken: Arc<Woken>,
+    is_at_own_gateway: bool,
+}
+
+/// Where a consumer is, as its node sees it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Nearness {
+    pub(crate) locality: Locality,
+    pub(crate) is_at_own_gateway: bool,
 }
 
 impl Signal for Wake {
@@ -32,6 +40,10 @@ impl Signal for Wake {
     }
 
     fn close(&self) {}
+
+    fn is_at_own_gateway(&self) -> bool {
+        self.is_at_own_gateway
+    }
 }
 
 /// A message as a consumer receives it.
@@ -66,24 +78,26 @@ impl Process {
         channel: u32,
         rdy: u64,
         seed: u64,
+        nearness: Nearness,
     ) -> Option<u64> {
         self.conns += 1;
         let conn = self.conns;
         let name = names::channel(channel);
         let mut core = self.topics.get(&topic)?.stored.lock();
-        core.subscribe(&name, ConsumerSettings { seed, ..self.consumer(conn) }).ok()?;
+        core.subscribe(&name, ConsumerSettings { seed, ..self.consumer(conn, nearness) }).ok()?;
         core.set_ready(&name, ConsumerId(conn), rdy);
         Some(conn)
     }
 
     /// The settings of a connection that subscribes.
-    fn consumer(&self, conn: u64) -> ConsumerSettings {
+    fn consumer(&self, conn: u64, nearness: Nearness) -> ConsumerSettings {
+        let Nearness { locality, is_at_own_gateway } = nearness;
         ConsumerSettings {
             id: ConsumerId(conn),
-            signal: Arc::new(Wake { conn, woken: Arc::clone(&self.woken) }),
+            signal: Arc::new(Wake { conn, woken: Arc::clone(&self.woken), is_at_own_gateway }),
             msg_timeout: self.options.msg_timeout,
             sample_rate: 0,
-            locality: Locality::Global,
+            locality,
             seed: conn,
         }
     }

@@ -67,6 +67,8 @@ impl WorkerLedger {
         let is_repeat = |it: &ChangedJob| {
             (it.number, it.id, it.node) == (retried.number, retried.id, retried.node)
                 && it.attempts < retried.attempts
+                // One request may find a job beside the copy that a replay has brought back.
+                && it.at < retried.at
         };
         if earlier.iter().any(is_repeat) && !job.is_touched_by(&self.faults) {
             return retried.broken(RETRIED_ONCE, &format!("attempts={}", retried.attempts));
@@ -98,8 +100,7 @@ impl WorkerLedger {
         let has_run_elsewhere = history.finished_at.is_some()
             && self.faults.has_stood_still(node, began_at)
             && !self.faults.is_in_outage();
-        let is_replayed =
-            self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
+        let is_replayed = self.requests.may_replay(channel, published, published.sent_at);
         // A frozen gateway may pass on a delivery that had timed out before the cancellation.
         let is_sent_later = self.pulled.get(&(number, channel)).is_some_and(|sent| *sent > at);
         if (began_at > at && is_sent_later || has_run_elsewhere) && !is_replayed {

@@ -1,6 +1,5 @@
 //! The times that crashes, partitions and outages have touched. All times are ns of the run.
 
-use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -69,24 +68,6 @@ impl Faults {
     /// Whether all nodes have stopped, and some have not started again.
     pub(super) const fn is_in_outage(&self) -> bool {
         self.outage_since.is_some()
-    }
-
-    /// Since when some nodes may have missed records, if an outage or a partition lasts `now`.
-    pub(super) fn nodes_absent_since(&self, now: u64) -> Option<u64> {
-        if !self.is_in_outage() && !self.is_partitioned(now) {
-            return None;
-        }
-
-        let outage = self.outage_since.map(|since| since..u64::MAX);
-        let all = self.times.iter().chain(&self.stops_in_turn).chain(&outage);
-        let mut latest_first = Vec::from_iter(all);
-        latest_first.sort_unstable_by_key(|time| Reverse(time.start));
-        // A node cannot catch up between two faults whose times overlap.
-        let extend = |since, time: &&Range<u64>| match time.contains(&since) {
-            true => time.start,
-            false => since,
-        };
-        Some(latest_first.iter().fold(now, extend))
     }
 
     /// Notes that a fault which begins `now` freezes a node.

@@ -96,7 +96,7 @@ impl WorkerLedger {
             && !has_shared_id
             && !self.pulled.contains_key(&(number, channel))
             && self.jobs.get(&(number, channel)).is_none_or(|job| job.returned_at.is_none())
-            && !self.requests.may_replay(channel, published.last_stored_at, published.sent_at)
+            && !self.requests.may_replay(channel, *published, published.sent_at)
     }
 
     /// Adds the delayed publishes that a seek may have put a channel before, each with these
@@ -104,7 +104,7 @@ impl WorkerLedger {
     fn with_delayed(&self, size: Size, channel: u32, bytes: u64) -> Size {
         let delayed = self.messages.values().filter(|it| it.delay > Duration::ZERO);
         delayed
-            .filter(|it| self.requests.may_replay(channel, it.last_stored_at, it.sent_at))
+            .filter(|it| self.requests.may_replay(channel, **it, it.sent_at))
             .fold(size, |size, _| size.with(bytes + KEYS_BYTES_MAX))
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::Published;
 use crate::broker::requests::SKEW_NS_MAX;
 use crate::world::nanos;
 
@@ -31,9 +32,8 @@ struct Made {
     /// `None` stands for the whole topic.
     channel: Option<u32>,
     effect: Effect,
-    /// Since when an outage or a partition had kept some nodes away. A new primary may then apply a
-    /// replay before it has got the records of that time, and so replay all of these.
-    nodes_absent_since: Option<u64>,
+    /// Whether an outage or a partition kept some nodes away.
+    has_absent_nodes: bool,
 }
 
 /// Such requests, oldest first.
@@ -46,9 +46,9 @@ impl Requests {
         at: u64,
         channel: Option<u32>,
         effect: Effect,
-        nodes_absent_since: Option<u64>,
+        has_absent_nodes: bool,
     ) {
-        self.0.push(Made { at, channel, effect, nodes_absent_since });
+        self.0.push(Made { at, channel, effect, has_absent_nodes });
     }
 
     fn of(&self, channel: u32) -> impl Iterator<Item = &Made> {
@@ -91,20 +91,21 @@ impl Requests {
         })
     }
 
-    /// Whether a replay may have begun a job anew after `since`. It was stored by `stored_at`.
-    pub(super) fn may_replay(&self, channel: u32, stored_at: u64, since: u64) -> bool {
-        self.count_replays(channel, stored_at, since) > 0
+    /// Whether a replay may have begun a job anew after `since`.
+    pub(super) fn may_replay(&self, channel: u32, job: Published, since: u64) -> bool {
+        self.count_replays(channel, job, since) > 0
     }
 
     /// The number of such replays.
-    pub(super) fn count_replays(&self, channel: u32, stored_at: u64, since: u64) -> usize {
+    pub(super) fn count_replays(&self, channel: u32, job: Published, since: u64) -> usize {
         let replays = self.of(channel).filter(|made| match made.effect {
             Effect::Replay { from, .. } => {
-                let (from, time) = match made.nodes_absent_since {
-                    Some(absent_since) => (from.min(absent_since), LATE_REPLAY_TIME),
-                    None => (from, REPLAY_TIME),
-                };
-                from < stored_at.saturating_add(SKEW_NS_MAX) && since < made.at + nanos(time)
+                // A new primary may apply a replay before it has all records. It then replays the
+                // rest as they arrive, however old they are.
+                let is_covered = from < job.last_stored_at.saturating_add(SKEW_NS_MAX)
+                    || job.reached_primary_at.is_some_and(|at| made.at <= at);
+                let time = if made.has_absent_nodes { LATE_REPLAY_TIME } else { REPLAY_TIME };
+                is_covered && since < made.at + nanos(time)
             }
             Effect::Drop | Effect::Pause { .. } => false,
         });

@@ -80,8 +80,7 @@ impl WorkerLedger {
 
         // A replay delivers each copy of a job.
         let published = self.messages[&number];
-        let is_replayed =
-            self.requests.may_replay(channel, published.last_stored_at, published.sent_at);
+        let is_replayed = self.requests.may_replay(channel, published, published.sent_at);
         let is_touched = |job: &Job| job.is_touched_by(&self.faults);
         let may_have_copy =
             is_replayed || is_shared || self.jobs.get(&(number, channel)).is_some_and(is_touched);

@@ -6,7 +6,7 @@ use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Consumer, Link, Reply};
 use crate::broker::ledger::Answered;
 use crate::broker::observer::Received;
-use crate::broker::process::{Answer, Delivered, WaitingRequest};
+use crate::broker::process::{Answer, Delivered, Nearness, WaitingRequest};
 use crate::broker::workers::Worker;
 use crate::broker::{ANSWER, Brokers, LocalTopic, POLL, PULL, Subscription, names};
 use crate::world::{STANDSTILL, World};
@@ -130,7 +130,7 @@ impl World<'_> {
             return Ok(());
         }
         let state = Conn { consumer: number, topic, channel, is_pull_scheduled: false, leg: None };
-        let Some(conn) = self.open_connection(b, index, state, rdy)? else {
+        let Some(conn) = self.open_connection(b, index, state, rdy, Nearness::default())? else {
             return self.refused(b, number, index);
         };
         b.clients.consumers[number as usize].links.insert(index, Link::Open(conn));
@@ -146,6 +146,7 @@ impl World<'_> {
         index: usize,
         state: Conn,
         rdy: u64,
+        nearness: Nearness,
     ) -> Result<Option<u64>> {
         let Conn { topic, channel, .. } = state;
         let has_topic = b.hosts[index].process.as_ref().is_some_and(|it| it.has_topic(topic));
@@ -158,7 +159,8 @@ impl World<'_> {
         }
         let seed = b.rng.draw(&[PULL, b.counters.connections]).unit(0).to_bits();
         let process = b.hosts[index].process.as_mut();
-        let Some(conn) = process.and_then(|it| it.subscribe(topic, channel, rdy, seed)) else {
+        let Some(conn) = process.and_then(|it| it.subscribe(topic, channel, rdy, seed, nearness))
+        else {
             return Ok(None);
         };
         b.counters.connections += 1;
@@ -300,8 +302,7 @@ impl World<'_> {
         let draw = b.rng.draw(&ids);
         let timeout = b.plan.msg_timeout;
         let work = match &b.named {
-            Some(named) if b.plan.gateway => named.deployment().consumer_lag,
-            Some(named) => named.work_time(message.number, self.now),
+            Some(named) => named.work_time(message.number, b.plan.gateway, self.now),
             None => Duration::from_secs_f64(draw.exponential(0, WORK_SECONDS)),
         };
         let work = work.min(timeout / 2);

@@ -18,6 +18,7 @@ use crate::broker::policies::number;
 use crate::broker::process::{Answer, Delivered};
 use crate::broker::workers::{READY_WAIT_MAX, RunningJob, Worker};
 use crate::broker::{ANSWER, Brokers, JOB, names};
+use crate::outcome::Violation;
 use crate::plan::Everything;
 use crate::world::{World, nanos};
 
@@ -124,10 +125,10 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Checks W4 at the end of a run, if all nodes are back.
-    pub(super) fn check_ends_of_jobs(&self, b: &Brokers) -> Result {
+    /// The jobs that break W4 at the end of a run, if all nodes are back.
+    pub(super) fn lost_jobs(&self, b: &Brokers) -> Vec<(u64, Violation)> {
         let Some(workers) = b.workers.as_ref().filter(|_| self.has_caught_up(b)) else {
-            return Ok(());
+            return Vec::new();
         };
         let mut waiting = BTreeSet::new();
         for (index, host) in b.hosts.iter().enumerate() {
@@ -141,7 +142,7 @@ impl World<'_> {
                 waiting.extend(numbers.into_iter().map(|number| (number, channel)));
             }
         }
-        workers.all_ended(|number, channel| {
+        workers.lost_jobs(|number, channel| {
             waiting.contains(&(number, Some(channel))) || waiting.contains(&(number, None))
         })
     }

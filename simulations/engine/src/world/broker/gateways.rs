@@ -12,7 +12,7 @@ use grapevine_replication::HomeRole;
 use super::delivery::CRASH_AFTER;
 use super::{BrokerEvent, Result};
 use crate::broker::clients::Consumer;
-use crate::broker::gateways::{Command, Session};
+use crate::broker::gateways::{Command, MemberWatch, Session};
 use crate::broker::process::{Answer, Delivered};
 use crate::broker::{Brokers, SESSION, names};
 use crate::world::World;
@@ -30,7 +30,7 @@ impl World<'_> {
     /// Does the regular work of all consumers and gateways.
     pub(super) fn gateway_tick(&mut self, b: &mut Brokers, tick: u32) -> Result {
         self.broker_after(TICK, BrokerEvent::GatewayTick { number: tick + 1 });
-        self.close_legs_of_dead_gateways(b);
+        self.end_legs_of_lost_members(b);
         for consumer in 0..b.clients.consumers.len() as u32 {
             match b.gateways.session(consumer).map(|session| session.gateway()) {
                 None => self.connect_to_gateway(b, consumer)?,
@@ -52,7 +52,8 @@ impl World<'_> {
         let is_open = |&node: &usize| {
             let host = &b.hosts[node];
             let runs = host.process.as_ref().is_some_and(|it| !it.is_exiting && it.may_create());
-            runs && self.nodes[node].is_up() && !host.is_gateway_stopping
+            let has_gateway = b.plan.has_gateway_at(node) && !host.is_gateway_stopping;
+            runs && self.nodes[node].is_up() && has_gateway
         };
         let found = (0..count).map(|step| (first + step) % count).find(is_open);
         let Some(gateway) = found.filter(|_| b.has_consumers(topic, channel)) else {
@@ -275,6 +276,7 @@ impl World<'_> {
     /// Ends the sessions and the legs of a gateway whose process has ended.
     pub(super) fn end_gateway(&mut self, b: &mut Brokers, gateway: usize) {
         b.hosts[gateway].is_gateway_stopping = false;
+        b.hosts[gateway].member_watch = MemberWatch::default();
         b.note_lost_workers(|(node, _)| node == gateway);
         for consumer in b.gateways.consumers_at(gateway) {
             b.gateways.remove_session(consumer);

@@ -13,7 +13,7 @@ use crate::broker::clients::Conn;
 use crate::broker::gateways::Frame;
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::observer::Place;
-use crate::broker::process::{Answer, NoLog, Process};
+use crate::broker::process::{Answer, Nearness, NoLog, Process};
 use crate::broker::replication::{places_in, readable};
 use crate::broker::{Brokers, FREE_SPACE, LocalTopic, POWER, Subscription, names};
 use crate::oracle::violation;
@@ -415,7 +415,9 @@ impl World<'_> {
 fn drain(process: &mut Process, topic: u32, channel: u32, now: Now) -> std::io::Result<Left> {
     let mut left = Left::default();
     process.expire(now);
-    let Some(conn) = process.subscribe(topic, channel, u64::MAX / 2, 0) else { return Ok(left) };
+    let Some(conn) = process.subscribe(topic, channel, u64::MAX / 2, 0, Nearness::default()) else {
+        return Ok(left);
+    };
     loop {
         let (got, _) = process.pull(topic, channel, conn, now)?;
         if got.is_empty() && process.park(topic, channel, conn, now) {

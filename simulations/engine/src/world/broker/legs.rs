@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use grapevine_broker::{Pulled, WorkerState};
+use grapevine_broker::{Pulled, Topology, WorkerState};
 use grapevine_gateway::Step;
 use grapevine_protocol::frame::Notification;
 
 use super::{BrokerEvent, Result};
 use crate::broker::clients::{Conn, Consumer, Reply};
 use crate::broker::gateways::{Command, Frame, Leg, Pipe};
-use crate::broker::process::{Answer, Delivered};
+use crate::broker::process::{Answer, Delivered, Nearness};
 use crate::broker::{Brokers, Subscription};
 use crate::network::RETRY_NS;
 use crate::oracle::violation;
@@ -48,14 +48,23 @@ impl World<'_> {
         let accepts = b.hosts[node].process.as_ref().is_some_and(|process| {
             !process.is_exiting && (process.has_topic(topic) || process.may_create())
         });
-        if !is_reached || !accepts || !self.nodes[node].is_up() {
+        let processes = [gateway, node].map(|it| (self.nodes[it].id, self.nodes[it].epoch));
+        // A real tunnel between such processes ends as soon as it is open.
+        let is_lost = b.hosts[gateway].member_watch.lost().has_process(&processes[1])
+            || b.hosts[node].member_watch.lost().has_process(&processes[0]);
+        if !is_reached || !accepts || is_lost || !self.nodes[node].is_up() {
             return Ok(());
         }
+
+        let [own_zone, zone] = [gateway, node].map(|it| self.plan.topology_zone(it));
+        let topology = Topology::default().behind(Topology::new(&own_zone, ""));
+        let locality = Topology::new(&zone, "").locality_of_leg(topology);
+        let nearness = Nearness { locality, is_at_own_gateway: node == gateway };
         let number = b.gateways.next_number();
         let state = Conn { consumer, topic, channel, is_pull_scheduled: false, leg: Some(number) };
-        let Some(conn) = self.open_connection(b, node, state, 0)? else { return Ok(()) };
+        let Some(conn) = self.open_connection(b, node, state, 0, nearness)? else { return Ok(()) };
         let to = Subscription { node, topic, channel, conn };
-        b.gateways.add_leg(number, Leg::new(consumer, gateway, to));
+        b.gateways.add_leg(number, Leg::new(consumer, gateway, to, processes));
         let now = self.broker_now(gateway).mono;
         if let Some(session) = b.gateways.session(consumer) {
             session.add_leg(number, node, b.plan.msg_timeout, now);
@@ -287,7 +296,7 @@ impl World<'_> {
         Ok(())
     }
 
-    fn close_at_node(&mut self, b: &mut Brokers, leg: u32, node: usize) {
+    pub(super) fn close_at_node(&mut self, b: &mut Brokers, leg: u32, node: usize) {
         self.disconnect(b, node, |conn| conn.leg == Some(leg));
         self.settle_broker(b, node);
     }
@@ -300,22 +309,6 @@ impl World<'_> {
             session.lose_leg(number);
         }
         self.settle_if_running(b, leg.consumer(), Vec::new());
-    }
-
-    /// Lets each node close the legs of the gateways that its gossip has just found to be down.
-    pub(super) fn close_legs_of_dead_gateways(&mut self, b: &mut Brokers) {
-        let mut dead = Vec::new();
-        for (number, leg) in b.gateways.legs() {
-            let node = &self.nodes[leg.to().node];
-            let Some(cluster) = node.cluster.as_ref().filter(|_| node.is_up()) else { continue };
-            let gateway = &self.nodes[leg.gateway()];
-            if leg.has_gateway_gone(cluster.membership().active().contains_key(&gateway.id)) {
-                dead.push((number, leg.to().node));
-            }
-        }
-        for (leg, node) in dead {
-            self.close_at_node(b, leg, node);
-        }
     }
 
     /// Ends the legs that a process has opened. If its machine has lost power, all that it has sent

@@ -10,15 +10,10 @@ use super::homes::role_name;
 use super::{BrokerEvent, Result};
 use crate::broker::forwarding::SentBatch;
 use crate::broker::homes::{Outcome, Sent};
-use crate::broker::named::NamedTopics;
-use crate::broker::observer::NewMessage;
+use crate::broker::named::{NamedTopics, RETRY_PAUSE};
 use crate::broker::{Brokers, LocalTopic};
-use crate::plan::Scale;
 use crate::trace::What;
 use crate::world::{World, pause};
-
-/// Pause before a publisher sends a message again.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl World<'_> {
     pub(super) fn schedule_named_topics(&mut self) {
@@ -61,21 +56,12 @@ impl World<'_> {
     }
 
     fn make_backlog(&mut self, b: &mut Brokers, at: LocalTopic) {
-        let Some(topic) = b.named.as_ref().map(|it| it.topic(at.topic)) else { return };
-        let all = topic.backlog[at.node];
-        let unreplicated = topic.unreplicated[at.node];
-        // Both parts together take about as many simulated messages as one would.
-        let share = Scale::of_backlog(all) as f64 / all.max(1) as f64;
-        for (real, is_unreplicated) in [(unreplicated, true), (all - unreplicated, false)] {
-            let simulated = Scale::of_backlog((real as f64 * share).ceil() as u64);
-            for round in 0..simulated as usize {
-                let turn = at.node + round * self.nodes.len();
-                let number = self.make(b, at.topic, turn, real as f64 / simulated as f64);
-                if let Some((named, number)) =
-                    b.named.as_mut().zip(number).filter(|_| is_unreplicated)
-                {
-                    named.set_unreplicated(number);
-                }
+        for message in b.named.as_ref().map(|it| it.backlog(at)).unwrap_or_default() {
+            let number = self.make(b, at.topic, message.turn, message.weight);
+            if let Some((named, number)) = b.named.as_mut().zip(number)
+                && message.is_unreplicated
+            {
+                named.set_unreplicated(number);
             }
         }
     }
@@ -93,11 +79,7 @@ impl World<'_> {
     fn make(&mut self, b: &mut Brokers, topic: u32, turn: usize, weight: f64) -> Option<u64> {
         let named = b.named.as_mut()?;
         let publisher = named.publisher(topic, turn);
-        let number = named.make(publisher, self.now);
-        let key = Some(u64::from(publisher));
-        b.observer.add(NewMessage { number, topic, key, weight }, self.now);
-        // It is owed to each channel, whatever the node that stores it knows.
-        b.observer.stored(&[number], &named.channels(topic));
+        let number = named.make(&mut b.observer, publisher, weight, self.now);
         b.counters.published += 1;
         if named.queue(publisher).len() == 1 {
             self.broker_after(Duration::ZERO, BrokerEvent::Send { publisher });
@@ -139,17 +121,12 @@ impl World<'_> {
         let Some(named) = &mut b.named else { return };
         let Some(&oldest) = named.queue(publisher).front() else { return };
         if outcome != Outcome::Ok {
-            named.refused(publisher);
+            named.refused(&mut b.observer, publisher, self.now);
             b.counters.refused += 1;
-            // Real clients would have sent the other messages side by side, and got the same error.
-            for &number in named.queue(publisher) {
-                b.observer.refused(number, self.now);
-            }
             return self.broker_after(RETRY_PAUSE, BrokerEvent::Send { publisher });
         }
-        named.acknowledged(publisher);
+        named.acknowledged(&mut b.observer, publisher, self.now);
         b.counters.acknowledged += 1;
-        b.observer.acknowledged(oldest, self.now);
         if let Some(workers) = &mut b.workers {
             workers.acknowledged(oldest, self.now);
         }

@@ -12,6 +12,7 @@ use grapevine_storage::SmallFile;
 
 use super::{BrokerEvent, Result, channels_for};
 use crate::broker::ledger::Survival;
+use crate::broker::policies::numbers_in;
 use crate::broker::process::{Machine, SimulatedTopic};
 use crate::broker::replication::places_in;
 use crate::broker::{Brokers, LocalTopic, NameChange, names};
@@ -370,6 +371,11 @@ impl World<'_> {
     fn note_output(&self, b: &mut Brokers, index: usize, output: &Output) {
         if let Output::StartDelivery { chapter, .. } = output {
             self.note_primary(b, index, chapter);
+        }
+        if let (Output::Write { chapter, bytes, .. }, Some(workers)) = (output, &mut b.workers)
+            && b.redundancy.is_primary(chapter, index)
+        {
+            workers.reached_primary(numbers_in(bytes), self.now);
         }
         if b.named.is_some() {
             return;

@@ -127,6 +127,10 @@ impl World<'_> {
         if b.observer.misses_any() {
             self.find_unfinished(b);
         }
+        let lost_jobs = if self.may_destroy_messages(b) { Vec::new() } else { self.lost_jobs(b) };
+        // The observer knows only how many messages a policy has dropped, and not whether it might.
+        b.observer.note_lost(lost_jobs.iter().map(|(number, _)| *number));
+
         let name_of = |topic| match &b.named {
             Some(named) => named.topic(topic).name.clone(),
             None => names::topic(topic).to_string(),
@@ -141,7 +145,7 @@ impl World<'_> {
         let lost = results.total.lost;
         self.stats.results = Some(results);
         if b.workers.is_some() {
-            return if self.may_destroy_messages(b) { Ok(()) } else { self.check_ends_of_jobs(b) };
+            return lost_jobs.into_iter().next().map_or(Ok(()), |(_, violation)| Err(violation));
         }
         // The ledgers check this more closely, but do not follow named topics.
         if lost > 0 && b.named.is_some() && !self.may_destroy_messages(b) {
