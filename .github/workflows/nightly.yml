@@ -24,7 +24,7 @@ jobs:
           - mutants
           - bench measurements upgrade
           - suites busy
-          - power what_if engines
+          - power what_if verdicts engines
           - chaos fleet homes long_jobs limits alarms
           - hundred thousand report
           - swarm

@@ -140,6 +140,12 @@ impl LocalCluster {
         self.servers.send(method, &address, path, Bytes::new()).await.map(drop)
     }
 
+    /// The body of a page of a node's HTTP API.
+    pub(super) async fn read(&self, node: usize, path: &str) -> Result<Bytes, Unanswered> {
+        let address = self.nodes[node].address(Service::Http).to_string();
+        Ok(self.servers.send(Method::GET, &address, path, Bytes::new()).await?.body)
+    }
+
     /// An action that does not fit the state of its node has no effect.
     pub(super) async fn apply(&mut self, actions: &[Action]) -> io::Result<()> {
         // The links change first and in one step, so that no packet passes between two actions.

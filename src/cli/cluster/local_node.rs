@@ -81,6 +81,11 @@ impl LocalNode {
         self.child.as_ref()?.id()
     }
 
+    /// Whether the node has run, and has not lost its disk since.
+    pub(super) fn has_files(&self) -> bool {
+        self.log_path().exists()
+    }
+
     pub(super) fn log_path(&self) -> PathBuf {
         self.data_path.join("log")
     }

@@ -56,7 +56,7 @@ pub(super) fn begin_as_child() -> Option<ExitCode> {
 }
 
 /// Runs a cluster until it is stopped, or a demo or a scenario until its end. Exit code: 0 after a
-/// clean stop, 1 after a failure or a lost message, 2 for bad flags.
+/// clean stop, 1 after a failure, a lost message or a missed expectation, 2 for bad flags.
 pub(super) fn main(args: Vec<String>) -> ExitCode {
     let parent_ended = parent::ended();
     let setup = match Setup::read(args) {
@@ -143,7 +143,7 @@ async fn work(cluster: &mut LocalCluster, setup: &Setup, folder: &Folder) -> io:
             demo::run(cluster, *duration).await
         }
         Mode::Scenario(scenario) => {
-            scenario.create_topics(cluster, &first_nodes).await;
+            scenario.create_topics(cluster, &first_nodes).await?;
             announce(cluster, None);
             scenario.play(cluster, setup.is_json()).await
         }

@@ -36,7 +36,8 @@ const OWN_FLAGS: [&str; 7] = [
 
 const EXAMPLES: &str = "\
 grapevine cluster -nodes=3 -demo
-grapevine cluster -nodes=3 -safety=machine";
+grapevine cluster -nodes=3 -safety=machine
+grapevine cluster -scenario=outage.toml -check";
 
 /// Flags of `grapevine cluster`.
 #[derive(Clone, Debug, Parser)]
@@ -68,6 +69,10 @@ pub(in crate::cli) struct ClusterFlags {
     /// play the faults of this scenario of the simulator, a file or a built-in one, then exit
     #[arg(long, value_name = "string")]
     scenario: Option<String>,
+    /// run the scenario's clients too, print their figures beside the simulated ones, and exit
+    /// with 1 if the real nodes miss an expectation
+    #[arg(long)]
+    check: bool,
     /// seed for the values that the scenario leaves open, as for grapevine simulate run
     #[arg(long, value_name = "int", default_value = "0")]
     seed: String,
@@ -224,9 +229,12 @@ fn mode_of(flags: &ClusterFlags, is_given: impl Fn(&str) -> bool) -> Result<Mode
         Some(_) if flags.demo => "-demo has its own faults, so it takes no -scenario",
         Some(_) if is_given("nodes") => "a scenario has its own nodes; use -set cluster.nodes=N",
         Some(name) => {
-            return Ok(Mode::Scenario(Box::new(Scenario::open(name, &flags.seed, &flags.set)?)));
+            let scenario = Scenario::open(name, &flags.seed, &flags.set)?;
+            let scenario = if flags.check { scenario.with_check()? } else { scenario };
+            return Ok(Mode::Scenario(Box::new(scenario)));
         }
         None if is_given("seed") || is_given("set") => "-seed and -set need a -scenario",
+        None if flags.check => "-check needs a -scenario",
         None if !flags.demo => return Ok(Mode::Commands),
         None if flags.nodes < 2 => "-demo kills a node, so it needs at least 2",
         None if flags.json => "-demo prints no JSON",
@@ -305,6 +313,8 @@ mod tests {
             ("-- -tcp-address=:1", "leave -tcp-address out"),
             ("-policy-file=/no/such.toml", "/no/such.toml"),
             ("-seed=1", "need a -scenario"),
+            ("-check", "needs a -scenario"),
+            ("-scenario=hundred -set=cluster.nodes=3 -check -set=broker={}", "[[broker.topic]]"),
             ("-scenario=kill-9 -nodes=3", "cluster.nodes"),
         ] {
             let error = read(line).unwrap_err();

@@ -1,5 +1,6 @@
 //! `grapevine cluster`: a temporary cluster with faults, which leaves nothing behind.
 
+mod check;
 mod names;
 mod scenarios;
 

@@ -31,6 +31,19 @@ pub(super) fn keys(plan: &Plan) -> BTreeSet<String> {
     settings.map(|(key, _)| key.to_owned()).chain(faults).collect()
 }
 
+/// The further parts that keep real clients from doing what the simulated ones do.
+pub(super) fn keys_of_clients(plan: &Plan) -> BTreeSet<String> {
+    let Some(broker) = &plan.broker else { return BTreeSet::new() };
+    let topics = || broker.deployment.iter().flat_map(|deployment| &deployment.topics);
+    let settings = [
+        ("broker.requeue", broker.requeue > 0.0),
+        ("broker.timeout", broker.timeout > 0.0),
+        ("broker.topic.home", topics().any(|topic| topic.home.is_some())),
+        ("broker.topic.unreplicated", topics().flat_map(|it| &it.unreplicated).any(|it| *it > 0)),
+    ];
+    settings.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key.to_owned()).collect()
+}
+
 fn of_fault(fault: &Fault) -> Option<String> {
     let of_crash = match fault {
         Fault::Crash { moves: true, .. } => "a new address",

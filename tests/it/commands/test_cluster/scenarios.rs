@@ -13,9 +13,11 @@ use serde_json::{Value, json};
 
 use crate::support::TestCluster;
 
+/// The topic that the built-in scenarios name, and the first one of the simulator's gossip.
+const REAL_TOPIC: &str = "orders";
 const TOPIC: &str = "t000";
 
-/// Real nodes all have that one topic, so the simulated ones get it too, and keep it.
+/// Real nodes all have one topic, so the simulated ones get one too, and keep it.
 const ONE_TOPIC: [&str; 3] = ["topics.count=1", "workload.initial=1", "workload.churn=0.0"];
 
 /// The latest answer of each simulated node that runs.
@@ -53,7 +55,7 @@ fn compare(scenario: &str, phase_count: usize) {
     // A phase lasts from one report's fault to the next one's.
     assert_eq!(reports.len(), phase_count + 1);
     for phase in reports.windows(2) {
-        let answer_of = |node| phase[0]["nodes"][plan.name_of(node)]["lookup"][TOPIC].clone();
+        let answer_of = |node| phase[0]["nodes"][plan.name_of(node)]["lookup"][REAL_TOPIC].clone();
         let real = Vec::from_iter((0..plan.nodes).map(answer_of));
         let end_ms = phase[1]["at_ms"].as_u64().expect("a time");
         assert_eq!(real, simulated(&plan, end_ms), "{}", phase[0]["event"]);
