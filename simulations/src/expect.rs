@@ -116,8 +116,8 @@ pub fn promises(plan: &Plan, outcome: &Outcome) -> Vec<Promise> {
     all
 }
 
-/// The same for a run on real nodes, of which only its messages and its healing are known. The other
-/// promises have no result.
+/// The same for a run on real nodes, of which only its messages and its healing are known. The
+/// other promises have no result.
 pub(crate) fn of_real_run(
     plan: &Plan,
     results: Option<Results>,

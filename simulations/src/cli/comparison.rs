@@ -147,9 +147,9 @@ impl Comparison {
         });
         is_scaled.then(|| {
             format!(
-                "The real clients publish at most {} messages a second, and {SIMULATED_BACKLOG_MAX} \
-                 for a backlog at a node.\nThe figures are scaled back, but the limits of policies \
-                 are reached later than with the full load.\n",
+                "The real clients publish at most {} messages a second, and \
+                 {SIMULATED_BACKLOG_MAX} for a backlog at a node.\nThe figures are scaled back, \
+                 but the limits of policies are reached later than with the full load.\n",
                 text::count(REAL_RATE_MAX as u64)
             )
         })

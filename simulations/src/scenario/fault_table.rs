@@ -12,6 +12,12 @@ pub(crate) fn with_listed_faults(file: &toml::Table, plan: &Plan) -> Option<toml
     let mut file = serde_json::to_value(file).ok()?;
     file.as_object_mut()?.remove("chaos");
     file["fault"] = plan.faults.iter().map(|fault| table(plan, fault)).collect();
+    // The faults name nodes and topics, which the smallest value of a range may not have.
+    for (path, count) in [("/cluster/nodes", plan.nodes), ("/topics/count", plan.topics)] {
+        if let Some(range) = file.pointer_mut(path) {
+            *range = count.into();
+        }
+    }
     file["knobs"] = written(&plan.knobs);
     file["cluster"]["balancer"] = plan.has_balancer.into();
     file["workload"]["foreign"] = plan.workload.foreign.into();
@@ -148,6 +154,8 @@ mod tests {
                 fault.group = 0;
                 fault.label.clear();
             }
+            // A listed fault says when another one ends it, and a drawn one does not.
+            crate::scenario::timing::shorten_forestalled(&mut plan.faults);
             plan
         };
         for name in ["swarm", "bad-network", "bad-disks"] {

@@ -1,4 +1,4 @@
-//! Writes the keys of a scenario as the manual does: a table for each part, and a line for each key.
+//! Writes the keys of a scenario as the manual does: a table for each part, a line for each key.
 
 use toml::{Table, Value};
 

@@ -33,9 +33,9 @@ fn a_split_brain_is_described_in_plain_words() {
     let outcome = feed.play(&mut recording);
     assert_eq!(
         headline(&recording, &feed.plan, &outcome),
-        "For 30 s nodes n1\u{2013}n3 and n4\u{2013}n5 could not reach each other. Each side detected \
-         the partition within 5.2 s and continued to answer lookups. 1.2 s after the partition \
-         healed, all five agreed again."
+        "For 30 s nodes n1\u{2013}n3 and n4\u{2013}n5 could not reach each other. Each side \
+         detected the partition within 5.2 s and continued to answer lookups. 1.2 s after the \
+         partition healed, all five agreed again."
     );
     let page = html(&recording, &feed.plan, &outcome);
     show("split.html", &page);

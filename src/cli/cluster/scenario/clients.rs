@@ -1,6 +1,6 @@
 //! The publishers and consumers of a scenario, connected to real nodes.
 //!
-//! [`RealClients`] decides what they send and counts what they see. This file has their connections.
+//! [`RealClients`] decides what they send and counts what they see. This file connects them.
 
 use std::collections::BTreeSet;
 use std::io;
