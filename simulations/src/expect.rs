@@ -155,7 +155,7 @@ pub fn broken(plan: &Plan, outcome: &Outcome) -> Option<Violation> {
     };
     if let Some(miss) = promise.miss {
         violation.node = Some(miss.node());
-        violation.what += &format!(" {}", miss.fields());
+        violation.what += &format!(" {}", miss.fields(plan));
         violation.at = miss.at();
         if let Some((repair, _)) = miss.repair() {
             violation.event = repair.event;

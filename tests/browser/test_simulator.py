@@ -172,7 +172,7 @@ def test_markup_in_names_is_text(browser, pages):
 
 
 def test_page_without_brokers_speaks_of_packets(browser, pages):
-    pages.simulate("run", "split-brain", "--html", "gossip.html")
+    pages.simulate("run", "cloned-disk", "--html", "gossip.html")
     open_page(browser, f"{pages.origin}/gossip.html")
     names = [name for name, _ in browser.run(FIGURES)]
     assert "packets" in names

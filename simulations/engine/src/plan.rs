@@ -125,6 +125,15 @@ impl Plan {
         self.names.get(node).cloned().unwrap_or_else(|| node.to_string())
     }
 
+    /// The scenario's name for a topic in gossip, where topics by name have only numbers.
+    pub fn shown_topic<'a>(&'a self, in_gossip: &'a str) -> &'a str {
+        let named = || {
+            let number = crate::broker::names::topic_number(in_gossip)?;
+            self.broker.as_ref()?.deployment.as_ref()?.topics.get(number as usize)
+        };
+        named().map_or(in_gossip, |topic| &topic.name)
+    }
+
     /// The name of a node's zone, if it is in one that has a name.
     pub fn zone_of(&self, node: usize) -> Option<&str> {
         let zone = self.zones.iter().find(|(_, nodes)| nodes.contains(&node));

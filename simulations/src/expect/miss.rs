@@ -114,11 +114,11 @@ impl Miss {
     }
 
     /// The fields for the line of the failure.
-    pub(super) fn fields(&self) -> String {
+    pub(super) fn fields(&self, plan: &Plan) -> String {
         let mut fields = vec![format!("node={}", self.node())];
         if let Some(view) = self.view() {
             fields.push(format!("peer={}", view.peer));
-            fields.extend(view.topic.as_ref().map(|topic| format!("topic={topic}")));
+            fields.extend(view.topic.as_ref().map(|it| format!("topic={}", plan.shown_topic(it))));
         }
         if let Some((repair, at)) = self.repair() {
             fields.push(format!("repaired={:.3}s", at.as_secs_f64()));
@@ -134,6 +134,7 @@ impl Miss {
     pub(crate) fn problem(&self, plan: &Plan) -> String {
         let peer = self.view().map(|view| text::node(plan, view.peer)).unwrap_or_default();
         let topic = self.view().and_then(|view| view.topic.as_deref());
+        let topic = topic.map(|it| plan.shown_topic(it));
         let topic = |words: &str| topic.map(|it| format!("{words} topic {it}")).unwrap_or_default();
         let what = match &self.cause {
             Cause::Disagreement(_) => {

@@ -87,7 +87,7 @@ pub(crate) fn page_with_remarks(
     let body = html! {
         (head(recording, plan, outcome, &headline))
         main {
-            (stage(&scene, &recording.answers, classes))
+            (stage(plan, &scene, &recording.answers, classes))
             div class="below" {
                 (failure::section(recording, plan, outcome))
                 (topics(plan, outcome))
@@ -236,7 +236,7 @@ fn term(word: &str, meaning: &str) -> Markup {
     html! { span class="term" tabindex="0" { (word) span role="tooltip" { (meaning) } } }
 }
 
-fn stage(scene: &Scene, answers: &Answers, classes: BTreeSet<Class>) -> Markup {
+fn stage(plan: &Plan, scene: &Scene, answers: &Answers, classes: BTreeSet<Class>) -> Markup {
     html! {
         section aria-label="The run" {
             div class="bar-of-hands" {
@@ -279,13 +279,13 @@ fn stage(scene: &Scene, answers: &Answers, classes: BTreeSet<Class>) -> Markup {
                     ul id="words" aria-live="polite" {}
                 }
             }
-            @if scene.gossip { (follow(answers)) }
+            @if scene.gossip { (follow(plan, answers)) }
         }
     }
 }
 
 /// The frame in which `lookups.js` shows the answers for one topic.
-fn follow(answers: &Answers) -> Markup {
+fn follow(plan: &Plan, answers: &Answers) -> Markup {
     let Some(first) = answers.first() else { return html! {} };
     html! {
         div class="follow" {
@@ -293,7 +293,9 @@ fn follow(answers: &Answers) -> Markup {
             p {
                 label for="topic" { "Topic " }
                 select id="topic" {
-                    @for name in answers.names() { option selected[name == first] { (name) } }
+                    @for name in answers.names() {
+                        option selected[name == first] { (plan.shown_topic(name)) }
+                    }
                 }
                 span id="truth" {}
             }

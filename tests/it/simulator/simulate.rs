@@ -50,6 +50,7 @@ fn a_scenario_runs_and_is_told_in_a_table_and_a_sentence() {
     }
     let page = std::fs::read_to_string(dir.path().join("out.html")).unwrap();
     assert!(page.starts_with("<!DOCTYPE html>"), "{}", &page[..100.min(page.len())]);
+    assert!(page.contains(">orders</option>"), "its topic has the scenario's name");
     assert!(outcome.stderr.is_empty(), "a progress line is for terminals: {}", outcome.stderr);
 }
 
