@@ -1,5 +1,5 @@
-//! Asks real nodes about the messages that no consumer has finished. They are lost only if the nodes
-//! neither have them nor have dropped them for a policy.
+//! Asks real nodes about the messages that no consumer has finished. They are lost only if the
+//! nodes neither have them nor have dropped them for a policy.
 
 use std::collections::BTreeMap;
 use std::io;
