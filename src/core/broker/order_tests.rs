@@ -243,6 +243,37 @@ fn a_message_that_fails_holds_back_its_key_only_also_after_a_crash() {
 }
 
 #[test]
+fn a_finished_delayed_job_in_a_chapter_does_not_count_as_waiting_after_a_crash() {
+    let mut bench = Bench::new(Rules { max_messages: Some(10), ..Rules::default() });
+    let options =
+        LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 600, cache: Arc::default() };
+    let disk = MemoryDisk::default();
+    let open = || Log::open(disk.clone(), options.clone()).unwrap().0;
+    let mut log = open();
+    log.append(&mut bench.batch("a b c d", 0), 10, 1, bench.now.wall).unwrap();
+    log.append(&mut bench.batch("late", bench.now.wall + 1), 20, 1, bench.now.wall).unwrap();
+    // The replicated state knows only of `a`, also after the crash.
+    let attach = |bench: &Bench, log| {
+        let channels = [(Reader::decode("c").unwrap(), [(0, 1)].into_iter().collect())].into();
+        let known = KnownChapter { channels, ..KnownChapter::default() };
+        let name = ChapterName { epoch: 1, writer: 7, number: 1 };
+        bench.topic.add_chapter(name, log, known, bench.now, &mut Wakes::default()).unwrap();
+    };
+    attach(&bench, log);
+    bench.pass(SECOND);
+    bench.topic.lock().set_ready("c", BY, 1);
+    assert_eq!(bench.pull(), "b");
+    assert_eq!(bench.finish("b"), "late");
+    bench.topic.lock().finish("c", BY, bench.got["late"], bench.now).unwrap();
+    bench.pass(10 * SECOND);
+
+    bench.crash();
+    attach(&bench, open());
+    assert_eq!(bench.gauge().waiting, 2);
+    assert_eq!(bench.pull(), "c d");
+}
+
+#[test]
 fn a_queued_message_of_one_chapter_does_not_pass_an_unread_one_of_another() {
     for channel_max in [1, 100] {
         let limits = OrderLimits { channel_max, ..OrderLimits::default() };

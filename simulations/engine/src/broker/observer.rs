@@ -374,21 +374,26 @@ impl Observer {
     /// The fate of each message. Brokers count what they drop, and that is the oldest.
     fn fates(&self) -> Vec<Fate> {
         let mut dropped = self.dropped.clone();
-        let mut take_drop = |topic: u32, channel: Option<u32>| {
+        let mut take_drop = |topic: u32, accepts: &dyn Fn(Option<u32>) -> bool| {
             let mut queues = dropped.range_mut((topic, None)..=(topic, Some(u32::MAX)));
-            let is_of_channel =
-                |of: Option<u32>| of.is_none() || channel.is_none() || of == channel;
-            let queue = queues.find(|((_, of), left)| **left > 0 && is_of_channel(*of));
+            let queue = queues.rfind(|((_, of), left)| **left > 0 && accepts(*of));
             queue.map(|(_, left)| *left -= 1).is_some()
         };
         let fate_of = |message: &Message| {
             if message.is_known_lost {
                 return Fate::Lost;
             }
-            let fates = message.missing_channels().into_iter().map(|channel| {
+            let (topic, missing) = (message.new.topic, message.missing_channels());
+            // A topic counts a drop once, although all its channels then miss the message.
+            let is_gone = missing.len() > 1 && !missing.iter().any(|it| message.is_queued_for(*it));
+            if is_gone && !message.is_destroyed && take_drop(topic, &|of| of.is_none()) {
+                return Fate::Dropped;
+            }
+            let fates = missing.into_iter().map(|channel| {
+                let is_its = |of: Option<u32>| of.is_none() || channel.is_none() || of == channel;
                 if message.is_queued_for(channel) {
                     Fate::Unfinished
-                } else if !message.is_destroyed && take_drop(message.new.topic, channel) {
+                } else if !message.is_destroyed && take_drop(topic, &is_its) {
                     Fate::Dropped
                 } else if message.places.contains(&Place::Disk) {
                     Fate::Unfinished
@@ -499,6 +504,14 @@ mod tests {
         observer.found([3], Place::Channel(0));
         let Figures { acknowledged, lost, dropped, unfinished, .. } = figures(&mut observer);
         assert_eq!([acknowledged, lost, dropped, unfinished], [500, 200, 100, 100]);
+    }
+
+    #[test]
+    fn a_drop_of_a_topic_explains_the_message_for_all_its_channels() {
+        let mut observer = acknowledged(3, 1.0);
+        observer.dropped(0, None, 2);
+        let Figures { lost, dropped, .. } = figures(&mut observer);
+        assert_eq!([lost, dropped], [1, 2]);
     }
 
     #[test]

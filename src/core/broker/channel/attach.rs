@@ -89,6 +89,19 @@ impl Channel {
             self.take_in(&message, now);
         }
 
+        if counts_anew {
+            // A crash may have left only the journal to know that a deferred publish is finished.
+            // If its record counted as waiting, a limit would drop a job too early.
+            let is_passed = |it: &Position| {
+                *it < saved.known_end
+                    && cursor.will_read(it.seq)
+                    && !cursor.lacks_deferred_at(*it)
+                    && !unfinished.contains(it.seq)
+            };
+            let positions = deferred.iter().map(|publish| publish.pending.position);
+            cursor.deferred_ahead += positions.filter(is_passed).count() as u64;
+        }
+
         let from = saved.known_end.max(cursor.deferred_from);
         let lacking = deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq);
         self.add_lacking_deferred(&mut cursor, lacking, &mut unfinished, now);

@@ -362,11 +362,19 @@ impl<D: Disk> Topic<D> {
     /// The position from which a chapter's log must be searched for deferred publishes. `None`: the
     /// topic has never had the chapter, and its channels may as well find them as they read.
     pub fn search_from(&self, name: ChapterName, known: &KnownChapter) -> Option<Position> {
+        // Limits must not take deferred messages for waiting ones, even if those are finished.
+        let has_limits = self.limits.policies().has_limits(&self.name);
         let Some((id, saved)) = self.chapters.inactive(name) else {
-            // Limits must not take deferred messages for waiting ones.
-            return self.limits.policies().has_limits(&self.name).then(Position::default);
+            return has_limits.then(Position::default);
         };
-        let saved_end = |channel: &crate::Channel| Some(channel.inactive(id)?.cursor.known_end);
+        let saved_end = |channel: &crate::Channel| {
+            let cursor = &channel.inactive(id)?.cursor;
+            Some(if has_limits && cursor.deferred_ahead > 0 {
+                cursor.next
+            } else {
+                cursor.known_end
+            })
+        };
         let listed = known.listed().filter(|(_, done)| **done != Ranges::all());
         let of_listed = listed.map(|(name, _)| self.channels.get(name).and_then(saved_end));
         let ends = of_listed.map(Option::unwrap_or_default);
