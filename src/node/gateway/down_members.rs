@@ -1,6 +1,7 @@
 //! Ends the legs of nodes that gossip finds to be down, or whose link to this node is cut.
 //! [`LostMembers`] decides that. This file asks gossip, makes the calls, and closes connections.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -13,13 +14,22 @@ use grapevine_net::task::{self, Tasks};
 use tokio::sync::watch;
 use tracing::info;
 
+use super::directory::Peer;
 use crate::registry::Registry;
 
 /// The lost nodes, each with an epoch.
 pub(super) type Processes = LostMembers<(NodeId, u64)>;
 
-/// Keeps the list of such members, by which tunnels end. Closes the legs at the TCP port.
-pub(super) async fn watch(registry: Arc<Registry>, down: watch::Sender<Processes>) {
+/// Their TCP addresses, as the directory lists them.
+pub(super) type Addresses = BTreeSet<String>;
+
+/// Keeps the lists of such members, by which tunnels and the own gateway's legs end. Closes the
+/// legs at the TCP port.
+pub(super) async fn watch(
+    registry: Arc<Registry>,
+    down: watch::Sender<Processes>,
+    addresses: watch::Sender<Addresses>,
+) {
     loop {
         let mut members = Vec::new();
         let mut calls = Tasks::default();
@@ -37,6 +47,7 @@ pub(super) async fn watch(registry: Arc<Registry>, down: watch::Sender<Processes
         let lost = down.borrow().after_look(&members, &unanswered);
         if *down.borrow() != lost {
             down.send_replace(lost.clone());
+            addresses.send_replace(addresses_of(&registry, &lost));
             close_legs_from(&registry, &lost);
         }
         task::pause(registry.cluster().handle().watch_period(MEMBERS_INTERVAL)).await;
@@ -49,6 +60,18 @@ async fn is_answered(address: SocketAddr) -> bool {
         Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
         Err(_) => false,
     }
+}
+
+fn addresses_of(registry: &Registry, lost: &Processes) -> Addresses {
+    let members = registry.cluster().handle().members().into_iter();
+    let (lost, others): (Vec<_>, Vec<_>) =
+        members.partition(|member| lost.has_process(&(member.node, member.epoch)));
+    let addresses = |members: Vec<Member>| {
+        let records = members.into_iter().filter_map(|member| member.record);
+        Addresses::from_iter(records.map(|record| Peer::of(&record.producer).tcp))
+    };
+    // A new node may have the address of a lost one.
+    &addresses(lost) - &addresses(others)
 }
 
 fn close_legs_from(registry: &Registry, lost: &Processes) {

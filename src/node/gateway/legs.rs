@@ -112,6 +112,7 @@ impl Legs {
     ) -> Result<Self, ClientError> {
         let mut legs = Self::new(Reach::Cluster, gateway, client, secret, topic, channel);
         legs.take_event(Event::Listed(gateway.directory.watch(&legs.topic)));
+        legs.await_lost_nodes(gateway.down_addresses.subscribe());
         legs.subscribed().await?;
         if legs.legs.is_empty() {
             gateway.record_channel(&legs.topic, &legs.channel);

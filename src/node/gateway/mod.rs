@@ -127,6 +127,8 @@ pub(crate) struct Gateway {
     turns: Turns,
     /// The members that are down or out of reach.
     down_members: watch::Sender<down_members::Processes>,
+    /// Their TCP addresses.
+    down_addresses: watch::Sender<down_members::Addresses>,
     answer_times: AnswerTimes,
     reachability: Reachability,
     metrics: GatewayMetrics,
@@ -192,6 +194,7 @@ impl Gateway {
             http_consumers: HttpConsumers::default(),
             turns: Turns::default(),
             down_members: watch::Sender::default(),
+            down_addresses: watch::Sender::default(),
             answer_times: AnswerTimes::new(NODE_TIMEOUT),
             reachability: Reachability::of("a node"),
             metrics: GatewayMetrics::default(),

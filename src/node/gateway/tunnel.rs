@@ -61,7 +61,8 @@ pub(crate) async fn accept(gateway: Arc<Gateway>, mut stop: watch::Receiver<bool
     let quota = gateway.handles.quota(Caller::Client, usize::MAX);
     let down = &gateway.down_members;
     let mut watching = Tasks::default();
-    watching.spawn(down_members::watch(Arc::clone(registry), down.clone()));
+    let addresses = gateway.down_addresses.clone();
+    watching.spawn(down_members::watch(Arc::clone(registry), down.clone(), addresses));
     loop {
         let next = async { Some((sockets.recv().await?, quota.acquire().await)) };
         let (socket, handle) = tokio::select! {

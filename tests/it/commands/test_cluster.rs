@@ -139,10 +139,21 @@ fn cut_the_link_of_a_job(nodes: &str) {
     RawClient::v2(&cluster.address(0, "tcp")).publish("t", b"held");
     let mut cut_off = worker(1);
     assert_eq!(cut_off.message().2, "held");
+    let legs = || {
+        let page = get(&cluster.address(1, "http"), "/metrics").expect("an answer").text();
+        let count = page.lines().find_map(|line| line.strip_prefix("grapevine_gateway_legs "));
+        count.expect("the metric").parse::<u64>().expect("a number")
+    };
+    let legs_before = legs();
     cluster.run("cut n1 n2");
     assert_eq!(worker(0).take(), "held");
     // Missing heartbeats would have ended the leg too, but only after a minute.
     eventually("the node has noticed", || cluster.log(0).contains("its gateway's node is down"));
+    // Otherwise the gateway would deliver what is stuck in the link, when that returns.
+    eventually("the gateway has noticed", || {
+        cluster.log(1).contains("closing a gateway connection")
+    });
+    eventually("it has ended its leg", || legs() < legs_before);
 }
 
 #[test]

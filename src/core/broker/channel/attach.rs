@@ -52,10 +52,9 @@ impl Channel {
         cursor.next = saved.next.max(log.start()).min(end);
         cursor.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= end).collect();
         // The journal knows of finished records that the replicas may not have heard of.
-        records.retain(|it| {
-            let is_known_delayed = it.deliver_at != 0 && it.position < saved.known_end;
-            cursor.will_read(it.position.seq) && !is_known_delayed
-        });
+        let is_known_delayed =
+            |it: &SavedMessage| it.deliver_at != 0 && it.position < saved.known_end;
+        records.retain(|it| cursor.will_read(it.position.seq) && !is_known_delayed(it));
         let mut passed = Ranges::from_iter(records.iter().map(|it| seqs_of(it.position)));
         passed.union(&finished);
         cursor.resume(&finished, &passed, positions);
@@ -88,18 +87,8 @@ impl Channel {
             }
             self.take_in(&message, now);
         }
-
         if counts_anew {
-            // A crash may have left only the journal to know that a deferred publish is finished.
-            // If its record counted as waiting, a limit would drop a job too early.
-            let is_passed = |it: &Position| {
-                *it < saved.known_end
-                    && cursor.will_read(it.seq)
-                    && !cursor.lacks_deferred_at(*it)
-                    && !unfinished.contains(it.seq)
-            };
-            let positions = deferred.iter().map(|publish| publish.pending.position);
-            cursor.deferred_ahead += positions.filter(is_passed).count() as u64;
+            count_finished_ahead(&mut cursor, deferred, saved.known_end, &unfinished);
         }
 
         let from = saved.known_end.max(cursor.deferred_from);
@@ -110,12 +99,17 @@ impl Channel {
         self.report_finished_in_journal(id, &behind.without(&unfinished).without(&finished));
         jobs.retain(|&seq, _| seq >= cursor.next.seq || unfinished.contains(seq));
         jobs.retain(|&seq, _| !finished.contains(seq));
+        self.put_attached(id, cursor);
+        jobs
+    }
+
+    /// Adds the cursor of a log whose messages are pending now, and checks the result.
+    fn put_attached(&mut self, id: LogId, cursor: ChannelCursor) {
         debug_assert!(cursor.next <= cursor.end, "a cursor is within its log");
         self.cursors.put(id, cursor);
         if cfg!(debug_assertions) && self.pending.len() <= CHECKED_MAX {
             self.assert_one_place();
         }
-        jobs
     }
 
     /// Reports the finished messages that the journal has, and the chapter's saved state lacks.
@@ -221,6 +215,24 @@ impl Unfinished {
             self.saved.deliver_at = if attempt.due > now.wall { attempt.due } else { 0 };
         }
     }
+}
+
+/// A crash may have left only the journal to know that a deferred publish before `known_end` is
+/// finished. If its record counted as waiting, a limit would drop a job too early.
+fn count_finished_ahead(
+    cursor: &mut ChannelCursor,
+    deferred: &[DeferredPublish],
+    known_end: Position,
+    unfinished: &Ranges,
+) {
+    let is_passed = |it: &Position| {
+        *it < known_end
+            && cursor.will_read(it.seq)
+            && !cursor.lacks_deferred_at(*it)
+            && !unfinished.contains(it.seq)
+    };
+    let positions = deferred.iter().map(|publish| publish.pending.position);
+    cursor.deferred_ahead += positions.filter(is_passed).count() as u64;
 }
 
 const fn seqs_of(position: Position) -> (u64, u64) {

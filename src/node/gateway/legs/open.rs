@@ -10,10 +10,11 @@ use grapevine_gateway::Timeouts;
 use grapevine_protocol::{ClientError, Code, request};
 use grapevine_replication::HomeRole;
 use tokio::sync::watch;
-use tracing::debug;
+use tracing::{debug, info};
 
 use super::{Leg, Legs, Reach};
 use crate::gateway::directory::{Listed, OWN};
+use crate::gateway::down_members::Addresses;
 use crate::gateway::words::NODE_SCOPE;
 use crate::gateway::{Connected, relay};
 use crate::listener::stopped;
@@ -27,6 +28,8 @@ pub(super) enum Event {
     /// The role of the own node, which names the home.
     Role(watch::Receiver<HomeRole>),
     Opened(String, Box<Result<Connected, LegError>>),
+    /// The nodes that are down or out of reach have changed.
+    Lost(watch::Receiver<Addresses>),
     Stopping,
     /// The time for running jobs is up, so the gateway closes its clients.
     Dismissed,
@@ -130,6 +133,20 @@ impl Legs {
                     Err(error) => self.failed(&node, &error),
                 }
             }
+            Event::Lost(mut lost) => {
+                // Such a node takes its messages back. Those that are stuck in the link would
+                // arrive when it returns, and run a second time.
+                let addresses = lost.borrow_and_update();
+                let ended = self.legs.iter().filter(|(_, leg)| addresses.contains(leg.node()));
+                let ended = Vec::from_iter(ended.map(|(&id, _)| id));
+                drop(addresses);
+                for id in ended {
+                    let node = self.legs[&id].node();
+                    info!(node, "closing a gateway connection to a node that is out of reach");
+                    self.lose(id, "its node is down or out of reach", self.gateway.clock.moment());
+                }
+                self.await_lost_nodes(lost);
+            }
             Event::Stopping => {
                 self.is_stopping = true;
                 self.begin_closing();
@@ -141,6 +158,15 @@ impl Legs {
             }
             Event::Dismissed => self.client.wake.close(),
         }
+    }
+
+    pub(super) fn await_lost_nodes(&mut self, mut lost: watch::Receiver<Addresses>) {
+        self.events.spawn(async move {
+            match lost.changed().await {
+                Ok(()) => Event::Lost(lost),
+                Err(_) => Event::Stopping,
+            }
+        });
     }
 
     /// Makes `change` the next event, unless the gateway stops first.
