@@ -95,11 +95,12 @@ impl Replicator {
                 .map(|WireAttempt { seq, attempts, due }| (seq, Attempt { attempts, due })),
         );
         match (replica.role(), replica.handed_over_by()) {
-            (Role::Secondary, _) => {}
+            (Role::Secondary, _) if replica.term().primary == from => {}
             // A third node may report the handover before the primary's last frames have arrived.
             (Role::Candidate, Some(last_primary)) if last_primary == from => {}
             // These come from other replicas, which may have been away for longer than this one.
-            (Role::Candidate, None) => {
+            // A secondary may get them as a late answer, and would pass them to the next primary.
+            (Role::Secondary, _) | (Role::Candidate, None) => {
                 let known = replica.prior_attempts().get(&channel);
                 prior_attempts.retain(|seq, it| it.is_after(known.and_then(|all| all.get(seq))));
             }

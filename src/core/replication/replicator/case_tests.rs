@@ -9,7 +9,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Attempt, Position, PriorAttempts, Ranges, Reader, Span};
 
 use super::replicate::RateLimiter;
-use crate::frame::{Frame, Payload, StatusKind, Updates};
+use crate::frame::{Frame, Payload, StatusKind, Updates, WireAttempt};
 use crate::{
     Aspect, Chapter, ChapterState, Config, Entry, Input, Member, Output, Queue, ReplicaTarget,
     Replicator, Term, Value,
@@ -433,6 +433,18 @@ fn a_primary_that_restarts_after_a_crash_does_not_depose_the_one_that_has_taken_
     let term_of = |core: &Replicator| core.replicas[&pair.chapter].term();
     assert_eq!(term_of(&restarted).epoch, 2, "it has begun a term");
     assert!(term_of(&restarted) < term_of(&pair.replica));
+}
+
+#[test]
+fn a_late_answer_of_a_third_node_does_not_undo_an_attempt_at_a_handover() {
+    let mut pair = Pair::with_records(3);
+    let (channel, failed) = pair.fail_job();
+    pair.writer.hand_over_to(NOW, &pair.chapter, REPLICA, "the test says so");
+    let older = failed.keys().map(|&seq| WireAttempt { seq, attempts: 0, due: 0 }).collect();
+    pair.writer.receive_attempts(NodeId(3), &pair.chapter, &channel, older).unwrap();
+
+    // The new primary is going to take this table for the newest one.
+    assert_eq!(pair.writer.replicas[&pair.chapter].prior_attempts().get(&channel), Some(&failed));
 }
 
 #[test]

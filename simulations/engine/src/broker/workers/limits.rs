@@ -91,11 +91,13 @@ impl WorkerLedger {
         let may_be_read_ahead = self.policies.iter().any(|rules| rules.in_order.is_some());
         // A message that was read waits while another one with its id is in flight.
         let has_shared_id = self.numbers.get(&id).is_some_and(|first| *first != number);
+        // After a crash, a channel may get the compacted copy that was made for another one.
+        let job = self.jobs.get(&(number, channel));
         published.delay == Duration::ZERO
             && !may_be_read_ahead
             && !has_shared_id
             && !self.pulled.contains_key(&(number, channel))
-            && self.jobs.get(&(number, channel)).is_none_or(|job| job.returned_at.is_none())
+            && job.is_none_or(|job| job.returned_at.is_none() && !job.is_touched_by(&self.faults))
             && !self.requests.may_replay(channel, *published, published.sent_at)
     }
 
