@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-pub(crate) use self::messages::keys as keys_of_messages;
 pub use self::messages::of_messages;
+pub(crate) use self::messages::{keys as keys_of_messages, lacks_order};
 pub use self::miss::Miss;
 use crate::metric::{self, Amount, Measure, ms};
 use crate::outcome::{Outcome, Stats, Violation};

@@ -190,6 +190,10 @@ pub(crate) fn loss(results: &Results) -> Option<String> {
     (lost > 0).then(|| format!("{} {verb} lost", counted(lost, "acknowledged message")))
 }
 
+/// Why a run with named topics may have no message at all.
+pub(crate) const WHEN_CLIENTS_PUBLISH: &str =
+    "Clients publish from 5 s until run.heal, which by default is the end of the last fault.";
+
 /// Says how the load of named topics was scaled, if it was.
 pub(crate) fn scaling(plan: &Plan) -> Option<String> {
     let deployment = plan.broker.as_ref()?.deployment.as_ref()?;

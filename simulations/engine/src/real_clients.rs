@@ -9,7 +9,7 @@ use crate::broker::named::NamedTopics;
 pub use crate::broker::named::RETRY_PAUSE;
 use crate::broker::observer::{Observer, Place, Received};
 use crate::broker::{self, LocalTopic};
-use crate::plan::{BrokerPlan, NamedTopic, Plan, Scale};
+use crate::plan::{BrokerPlan, NamedTopic, Plan};
 use crate::results::Results;
 use crate::rng::Domain;
 use crate::world::nanos;
@@ -61,7 +61,7 @@ impl RealClients {
             ready: it.rdy,
         });
         Some(Self {
-            named: NamedTopics::new(plan, deployment),
+            named: NamedTopics::new(plan, deployment).with_rate_max(REAL_RATE_MAX),
             observer: Observer::default(),
             consumers: consumers.collect(),
             broker,
@@ -100,20 +100,17 @@ impl RealClients {
         }
     }
 
-    fn scale(&self, topic: u32) -> Scale {
-        self.named.deployment().scale_within(self.named.topic(topic), REAL_RATE_MAX)
-    }
-
     /// When the message of a topic's steady traffic is due that has this turn. `None`: never.
     pub fn message_due(&self, topic: u32, turn: usize) -> Option<Duration> {
-        let after = Duration::try_from_secs_f64(turn as f64 / self.scale(topic).rate()).ok()?;
+        let after =
+            Duration::try_from_secs_f64(turn as f64 / self.named.scale(topic).rate()).ok()?;
         Some(self.named.traffic_begins(topic) + after)
     }
 
     /// Gives that message to a publisher, and returns the publisher.
     pub fn make_message(&mut self, topic: u32, turn: usize, now: Duration) -> u32 {
         let publisher = self.named.publisher(topic, turn);
-        let weight = self.scale(topic).weight();
+        let weight = self.named.scale(topic).weight();
         self.named.make(&mut self.observer, publisher, weight, nanos(now));
         publisher
     }
@@ -156,7 +153,7 @@ impl RealClients {
             consumers_since: self.named.consumers_begin(topic),
         };
         self.observer.delivered(received, nanos(now));
-        let work = self.named.work_time(number, self.broker.gateway, nanos(now));
+        let work = self.named.work_time(number, channel, self.broker.gateway, nanos(now));
         work.min(self.broker.msg_timeout / 2)
     }
 

@@ -101,7 +101,9 @@ impl Comparison {
                 let advice = summary::advice_on_loss(&self.plan);
                 format!("PASS The real nodes missed no expectation, but {loss}.{advice}\n")
             }
-            (Verdict::Undecided, _) => "UNDECIDED No message was published.\n".to_owned(),
+            (Verdict::Undecided, _) => {
+                format!("UNDECIDED No message was published. {}\n", figures::WHEN_CLIENTS_PUBLISH)
+            }
             _ => String::new(),
         }
     }

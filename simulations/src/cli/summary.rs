@@ -112,6 +112,12 @@ pub(super) fn of_messages(plan: &Plan, results: &Results) -> String {
         }
         text += &format!("{}\n", wide(topics));
     }
+    if has_names && results.total.acknowledged + results.total.refused == 0 {
+        text += &format!("{}\n", figures::WHEN_CLIENTS_PUBLISH);
+    }
+    if plan.expect.out_of_order.is_some() && expect::lacks_order(plan) {
+        text += "No channel has the policy in_order, so out_of_order checks nothing.\n";
+    }
     text + &figures::scaling(plan).map(|it| it + "\n").unwrap_or_default()
 }
 

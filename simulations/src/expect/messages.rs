@@ -1,5 +1,7 @@
 //! The expectations about messages. They judge the figures of a simulated run and of a real one.
 
+use grapevine_protocol::{ChannelName, TopicName};
+
 use super::Promise;
 use crate::figures::{self, Figure, Publishers};
 use crate::metric::{Amount, ms};
@@ -54,6 +56,22 @@ pub fn of_messages(plan: &Plan, results: Option<&Results>) -> Vec<Promise> {
     KEYS.into_iter().filter_map(promise).collect()
 }
 
+/// Whether a plan names its topics, and no policy of it keeps any order.
+pub(crate) fn lacks_order(plan: &Plan) -> bool {
+    let deployment = plan.broker.as_ref().and_then(|broker| broker.deployment.as_ref());
+    deployment.is_some_and(|deployment| {
+        let policies = grapevine_syntax::parse_policies(&deployment.policies).unwrap_or_default();
+        let is_ordered = |topic: &str, channel: &str| {
+            let rules = policies
+                .rules(&TopicName::new(topic).ok()?, ChannelName::new(channel).ok().as_ref());
+            rules.in_order
+        };
+        let mut topics = deployment.topics.iter();
+        !topics
+            .any(|it| it.channels.iter().any(|channel| is_ordered(&it.name, channel) == Some(true)))
+    })
+}
+
 /// The topic with the greatest figure, if the scenario has named its topics.
 fn worst_topic(plan: &Plan, results: &Results, figure: &Figure) -> Option<String> {
     plan.broker.as_ref()?.deployment.as_ref()?;
@@ -88,6 +106,22 @@ mod tests {
         let topics = vec![topic("emails", total), topic("logs", Figures::default())];
         let results = Results { total, topics, ..Results::default() };
         of_messages(&Scenario::parse(&text, "test").unwrap().plan(0), Some(&results)).remove(0)
+    }
+
+    #[test]
+    fn consumers_of_an_ordered_channel_keep_up_without_a_fault() {
+        let plan = |policies: &str| {
+            let broker = format!("gateway = true, policies = \"{policies}\"");
+            let text = format!(
+                "schema = 2\ncluster.nodes = 2\nrun = {{ heal = '9s', end = '20s' }}\n\
+                 broker = {{ {broker}, topic = [{{ name = 'emails', rate = 60 }}] }}"
+            );
+            Scenario::parse(&text, "test").unwrap().plan(0)
+        };
+        let ordered = plan("policy = [{ topic = '*', channel = '*', in_order = true }]");
+        assert!(lacks_order(&plan("")) && !lacks_order(&ordered));
+        let results = crate::execute::execute(&ordered, None).stats.results.unwrap();
+        assert!(results.total.message_wait_s < 1.0, "{:?}", results.total);
     }
 
     #[test]

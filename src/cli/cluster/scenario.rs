@@ -198,7 +198,10 @@ impl Scenario {
     pub(super) async fn play(&self, cluster: &mut LocalCluster, is_json: bool) -> io::Result<bool> {
         if !is_json {
             let clients = match self.is_checked {
-                true => "Its clients begin after 5 s, and their figures follow at the end.",
+                true => {
+                    "Its clients begin after 5 s, and their figures follow at the end. If messages \
+                     are missing then, it waits for a failover that could still bring them."
+                }
                 false => "Its clients and its expectations are left out; -check adds them.",
             };
             let seconds = self.plan.end.as_secs_f64();

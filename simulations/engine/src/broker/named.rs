@@ -12,7 +12,7 @@ use grapevine_replication::{HomeRole, SavedHomes, Term};
 use super::observer::{NewMessage, Observer};
 use super::workers::WorkerLedger;
 use super::{LocalTopic, names};
-use crate::plan::{Deployment, NamedTopic, Plan, Scale};
+use crate::plan::{Deployment, NamedTopic, Plan, SIMULATED_RATE_MAX, Scale};
 use crate::world::nanos;
 
 /// When publishers begin. The cluster has formed by then.
@@ -70,6 +70,8 @@ pub(crate) struct NamedTopics {
     policies: Arc<Policies>,
     /// When the first fault has begun (ns of the run).
     outage_at: u64,
+    /// The most messages a second that all publishers send together.
+    rate_max: f64,
     publishers_per_topic: usize,
     publishers: Vec<Publisher>,
     messages: Vec<Made>,
@@ -97,12 +99,18 @@ impl NamedTopics {
             deployment: deployment.clone(),
             policies: Arc::new(if is_drawn { real } else { scaled }),
             outage_at: nanos(first_fault.unwrap_or(BACKLOG_ENDS)),
+            rate_max: SIMULATED_RATE_MAX,
             publishers_per_topic,
             publishers: publishers.map(|_| Publisher::default()).collect(),
             messages: Vec::new(),
             roles: BTreeMap::new(),
             homes: BTreeMap::new(),
         }
+    }
+
+    /// The same topics for publishers that send more than simulated ones.
+    pub(crate) fn with_rate_max(self, rate_max: f64) -> Self {
+        Self { rate_max, ..self }
     }
 
     /// A ledger for the jobs of the first topic.
@@ -120,7 +128,7 @@ impl NamedTopics {
     }
 
     pub(crate) fn scale(&self, topic: u32) -> Scale {
-        self.deployment.scale(self.topic(topic))
+        self.deployment.scale_within(self.topic(topic), self.rate_max)
     }
 
     pub(crate) const fn policies(&self) -> &Arc<Policies> {
@@ -165,15 +173,26 @@ impl NamedTopics {
         consumers_begin.saturating_sub(self.deployment.consumer_lag).max(PUBLISHERS_BEGIN)
     }
 
-    /// The time from `now` (ns of the run) until a consumer is done with a message.
-    pub(crate) fn work_time(&self, number: u64, is_at_gateway: bool, now: u64) -> Duration {
-        if is_at_gateway {
-            return self.deployment.consumer_lag;
+    /// The time from `now` (ns of the run) until a channel's consumer is done with a message.
+    pub(crate) fn work_time(
+        &self,
+        number: u64,
+        channel: u32,
+        is_at_gateway: bool,
+        now: u64,
+    ) -> Duration {
+        let lag = self.deployment.consumer_lag;
+        let made = self.messages.get(number as usize);
+        if !is_at_gateway {
+            let made_at = made.map_or(0, |made| made.at);
+            return lag.saturating_sub(Duration::from_nanos(now.saturating_sub(made_at)));
         }
-        let made_at = self.messages.get(number as usize).map_or(0, |made| made.at);
-        self.deployment
-            .consumer_lag
-            .saturating_sub(Duration::from_nanos(now.saturating_sub(made_at)))
+
+        let topic = made.map(|made| self.topic_of(made.publisher));
+        let Some(topic) = topic.filter(|it| self.is_ordered(*it, channel)) else { return lag };
+        // The jobs of one key run in turn. Longer ones would make a backlog without any fault.
+        let key_period = self.publishers_per_topic as f64 / self.scale(topic).rate();
+        Duration::try_from_secs_f64(key_period / 2.0).map_or(lag, |longest| longest.min(lag))
     }
 
     /// The publisher of a topic whose turn it is. Turns go through the nodes in order.

@@ -302,7 +302,7 @@ impl World<'_> {
         let draw = b.rng.draw(&ids);
         let timeout = b.plan.msg_timeout;
         let work = match &b.named {
-            Some(named) => named.work_time(message.number, b.plan.gateway, self.now),
+            Some(named) => named.work_time(message.number, channel, b.plan.gateway, self.now),
             None => Duration::from_secs_f64(draw.exponential(0, WORK_SECONDS)),
         };
         let work = work.min(timeout / 2);
