@@ -90,7 +90,8 @@ impl WorkerLedger {
         // A move may turn a message that has waited behind its key into a compacted one.
         let may_be_read_ahead = self.policies.iter().any(|rules| rules.in_order.is_some());
         // A message that was read waits while another one with its id is in flight.
-        let has_shared_id = self.numbers.get(&id).is_some_and(|first| *first != number);
+        let has_shared_id = self.shared_ids.contains(&id)
+            || self.numbers.get(&id).is_some_and(|first| *first != number);
         // After a crash, a channel may get the compacted copy that was made for another one.
         let job = self.jobs.get(&(number, channel));
         published.delay == Duration::ZERO

@@ -150,7 +150,10 @@ impl WorkerLedger {
         }
         for (&number, published) in &self.messages {
             let is_ready = published.last_stored_at.saturating_add(nanos(published.delay)) < since;
+            // A job that was sent to a frozen gateway may have timed out there, and now back off.
+            let pulled_at = self.pulled.get(&(number, channel));
             if is_ready
+                && !pulled_at.is_some_and(|at| self.faults.touch(*at))
                 && !self.jobs.contains_key(&(number, channel))
                 && !self.may_be_dropped_on_request(number, channel)
             {
