@@ -72,8 +72,13 @@ impl Replicator {
     pub(super) fn awaits_remaining_node(&self, chapter: &Chapter) -> bool {
         mutant!(FailsOverBeforeLaterStoppedNodes, return false);
         // Even if this node was the last primary that it knows of, another replica may have taken
-        // the chapter over since.
-        !self.replicas[chapter].state().is_only_at(self.me)
+        // the chapter over since. Or this node has handed it over and dropped it, and has now got
+        // it back from a node that stopped before that.
+        let replica = &self.replicas[chapter];
+        let knows_its_handovers = replica.was_found_on_disk()
+            || replica.term().epoch == self.epoch
+            || replica.state().replica_nodes.len() <= 1;
+        !(knows_its_handovers && replica.state().is_only_at(self.me))
             && self.remaining_nodes().next().is_some()
             && self.remaining.may_drop.as_ref().is_some_and(|may_drop| may_drop(&chapter.topic))
     }
@@ -87,6 +92,7 @@ mod tests {
     use grapevine_storage::{Position, Ranges, Reader};
 
     use super::*;
+    use crate::replicator::replica::Replica;
     use crate::{ChapterState, Config, Input, Role, Term};
 
     const ME: NodeId = NodeId(1);
@@ -126,6 +132,24 @@ mod tests {
     fn a_node_that_has_run_all_the_time_ends_the_wait_and_a_restarted_one_does_not() {
         assert!(takes_over(true, Input::StreamOpened { node: THIRD, epoch: 1 }));
         assert!(!takes_over(true, Input::StreamOpened { node: THIRD, epoch: 2 }));
+    }
+
+    #[test]
+    fn a_node_waits_although_the_replica_of_another_node_names_it_as_the_primary() {
+        let mut core = Replicator::new(ME, 2, Config::default());
+        core.restore_remaining_nodes(BTreeMap::from([(PRIMARY, 1)]));
+        core.set_dropping_topics(|_| true);
+        let topic = TopicName::new("t").unwrap();
+        let chapter = Chapter { topic, writer: THIRD, epoch: 1, number: 1 };
+        let term = Term { number: 1, primary: ME, epoch: 1 };
+        let mut state = ChapterState { factor: 1, term, ..ChapterState::default() };
+        state.replica_nodes.extend([ME, THIRD]);
+
+        core.replicas.insert(chapter.clone(), Replica::empty(Moment(0), state.clone()));
+        assert!(core.awaits_remaining_node(&chapter));
+        let found = Chapter { number: 2, ..chapter };
+        core.replicas.insert(found.clone(), Replica::found(Moment(0), state, Position::default()));
+        assert!(!core.awaits_remaining_node(&found), "its own file would have had a handover");
     }
 
     #[test]
