@@ -436,6 +436,21 @@ fn a_primary_that_restarts_after_a_crash_does_not_depose_the_one_that_has_taken_
 }
 
 #[test]
+fn a_cancellation_is_not_confirmed_after_a_handover_to_the_node_that_has_taken_over() {
+    let mut pair = Pair::with_records(3);
+    pair.replica.begin_term(NOW, &pair.chapter, "its primary stands still");
+    let taken_over = pair.replica.state(&pair.chapter).unwrap().0.clone();
+
+    let mut confirmation = pair.writer.begin_confirmation(&pair.chapter.topic, true);
+    confirmation.note_change(pair.chapter.name());
+    pair.writer.hand_over_to(NOW, &pair.chapter, REPLICA, "that node is the home");
+    pair.writer.join(NOW, REPLICA, &pair.chapter, Some(taken_over));
+    // The new primary has finished all jobs, so no replica is left to say who has run them.
+    pair.writer.remove(&pair.chapter);
+    assert_eq!(pair.writer.confirm(NOW, &mut confirmation), crate::Confirmed::Replaced);
+}
+
+#[test]
 fn a_late_answer_of_a_third_node_does_not_undo_an_attempt_at_a_handover() {
     let mut pair = Pair::with_records(3);
     let (channel, failed) = pair.fail_job();

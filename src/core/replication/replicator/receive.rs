@@ -519,7 +519,9 @@ impl Replicator {
         self.apply_updates(now, chapter, &updates, Some(from));
         let replica = &self.replicas[chapter];
         let term = replica.term();
-        self.depositions += u64::from(term > before && replica.is_primary());
+        // A node that has stood still may hand a chapter to the very node that has taken it over.
+        let is_same_process = (term.primary, term.epoch) == (before.primary, before.epoch);
+        self.depositions += u64::from(term > before && (replica.is_primary() || is_same_process));
         if term > before && replica.is_primary() && self.homes.is_home(&chapter.topic) {
             // All chapters belong to the home. A pause in their delivery would break the order.
             return self.renew_term(now, chapter);
