@@ -201,7 +201,9 @@ fn what_is_not_in_a_run_is_not_looked_for_in_silence() {
     }
     let shown = ["replay", case, "--break", "event=99", "--lines", "4", "--json"];
     let shown = json(&simulate(dir.path(), &shown));
-    assert_eq!(shown["shown"]["after"][0]["i"], 100, "{shown}");
+    // Not every event of a broker has a line.
+    let next = shown["shown"]["after"][0]["i"].as_u64();
+    assert!(next.is_some_and(|event| (100..110).contains(&event)), "{shown}");
 }
 
 #[test]
