@@ -30,8 +30,8 @@ PICTURES = [
 
 SIMULATIONS = [
     # File, command that writes a page, size of the window, the moment in milliseconds, whether to zoom in on it.
-    ("split-brain", "run split-brain --html page.html", (1400, 1040), 25_000, False),
-    ("split-brain-messages", "run split-brain --html page.html", (1400, 830), 15_000, True),
+    ("split-brain", "run split-brain --html page.html", (1400, 1400), 25_000, False),
+    ("split-brain-messages", "run split-brain --html page.html", (1400, 1100), 15_000, True),
     ("hundred", "run hundred --html page.html", (1400, 1034), 30_000, False),
     ("what-if", "what-if --nodes 5 --zones a,b --safety machine --gateway --topic orders=500 "
      "--outage lose-zone-b --html .", (1400, 1300), 25_000, False),

@@ -171,11 +171,11 @@ def test_markup_in_names_is_text(browser, pages):
     looks_right(browser, checks.LOOKS)
 
 
-def test_page_without_brokers_speaks_of_packets(browser, pages):
+def test_page_without_brokers_speaks_of_gossip(browser, pages):
     pages.simulate("run", "cloned-disk", "--html", "gossip.html")
     open_page(browser, f"{pages.origin}/gossip.html")
     names = [name for name, _ in browser.run(FIGURES)]
-    assert "packets" in names
+    assert "to converge after healing" in names
     assert not {"messages", "lost", "acknowledged"} & set(names)
     lanes = set(browser.run(DRAWN_TEXTS, ".heading"))
     assert "Agreement" in lanes
