@@ -269,7 +269,7 @@ fn keep_first_nodes(file: &mut Value, count: usize) -> Option<()> {
     let count = i64::try_from(count).ok()?;
     let cluster = file.as_table_mut()?.entry("cluster").or_insert_with(|| Table::new().into());
     cluster.as_table_mut()?.insert("nodes".to_owned(), count.into());
-    retain_in_lists(cluster, &|node| node.as_integer().is_none_or(|number| number < count));
+    retain_nodes(file, &|node| node.as_integer().is_none_or(|number| number < count));
     Some(())
 }
 
@@ -277,11 +277,22 @@ fn keep_first_nodes(file: &mut Value, count: usize) -> Option<()> {
 fn remove_named_node(file: &mut Value, name: &str) -> Option<()> {
     let cluster = file.get_mut("cluster")?;
     cluster.as_table_mut()?.remove("nodes");
-    retain_in_lists(cluster, &|node| node.as_str() != Some(name));
+    retain_nodes(file, &|node| node.as_str() != Some(name));
     Some(())
 }
 
-/// Takes nodes out of all lists of `[cluster]`, such as its names, its seeds and its zones.
+/// Takes nodes out of all lists of `[cluster]`, such as its seeds and its zones, and out of the
+/// rules for links.
+fn retain_nodes(file: &mut Value, stays: &dyn Fn(&Value) -> bool) {
+    if let Some(cluster) = file.get_mut("cluster") {
+        retain_in_lists(cluster, stays);
+    }
+    let rules = find(file, &["net", "between"]).and_then(Value::as_array_mut);
+    for rule in rules.into_iter().flatten() {
+        retain_in_lists(rule, stays);
+    }
+}
+
 fn retain_in_lists(value: &mut Value, stays: &dyn Fn(&Value) -> bool) {
     match value {
         Value::Array(nodes) => nodes.retain(stays),
@@ -302,6 +313,14 @@ mod tests {
     use crate::results::{Figures, Results};
     use crate::testing::outcome_of;
     use crate::trace::Recorder;
+
+    #[test]
+    fn a_rule_for_links_does_not_keep_the_nodes_that_it_lists() {
+        let text = "cluster.nodes = 4\nnet.between = [{ from = [0, 2, 3], to = [1] }]";
+        let mut file = Value::from(text.parse::<Table>().unwrap());
+        keep_first_nodes(&mut file, 2).unwrap();
+        assert_eq!(file["net"]["between"][0]["from"], Value::from(vec![0]));
+    }
 
     const LONG: &str = r#"
         schema = 2
