@@ -22,14 +22,14 @@ fn play(flags: &[&str], code: i32) -> String {
 }
 
 #[test]
-#[ignore = "takes the scenario's time"]
+#[ignore = "plays an outage in real time; `.ci/run ignored` runs it"]
 fn a_loss_on_real_nodes_fails_the_check() {
     let text = play(&[], 1);
     assert!(text.contains("simulated") && text.contains("\nFAIL E10 lost promised=0"), "{text}");
 }
 
 #[test]
-#[ignore = "takes the scenario's time"]
+#[ignore = "plays an outage in real time; `.ci/run ignored` runs it"]
 fn with_replicas_the_same_outage_passes_in_both_runs() {
     let text = play(&["-json", "-set=broker.replicas=2"], 0);
     let last: Value = serde_json::from_str(text.lines().last().expect("a line")).expect("JSON");
