@@ -62,6 +62,11 @@ impl<H: Host> Executor<'_, H> {
                 self.host().replicator().homes_mut().note_used(topic.name());
             }
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
+            if matches!(self.home_role(topic.name()), HomeRole::Follows(_)) {
+                core.end_stranded_replays(|name| {
+                    self.host().replicator().is_finished(&Chapter::of(topic.name(), name))
+                });
+            }
             for name in core.forgotten_to_replicate(self.is_draining(), self.host().now()) {
                 jobs.push(BackgroundJob(Work::Replicate(Chapter::of(topic.name(), name))));
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{ChapterName, Disk, Finished, LogId, Position, Ranges, ReplayMark};
 
-use crate::chapter::ChapterInfo;
+use crate::chapter::{ChapterInfo, Role};
 use crate::clock::Now;
 use crate::replay_marks::finished_replays;
 use crate::topic::failover::find_record;
@@ -93,6 +93,34 @@ impl<D: Disk> Topic<D> {
         self.replays.waiting.retain(|_, until| expects_more && now.mono < *until);
         if self.replays.waiting.len() < before {
             self.apply_policies();
+        }
+    }
+
+    /// Ends the replays of the chapters that are `is_finished` for their replicas. Call this while
+    /// another node is the home.
+    ///
+    /// Such a chapter is not handed over, and it is not forgotten while one of its replicas is
+    /// away. Nobody could get its replay, and a drain would wait for it.
+    pub fn end_stranded_replays(&mut self, is_finished: impl Fn(ChapterName) -> bool) {
+        for id in self.logs.oldest_first(|_, log| log.role() == Some(Role::Primary)) {
+            let Some(chapter) = self.logs.get(id).and_then(|log| log.chapter.as_ref()) else {
+                continue;
+            };
+            let name = chapter.name;
+            // The replicas of a retained chapter learn of its replays, and so it moves with them.
+            if chapter.is_retained() || !is_finished(name) {
+                continue;
+            }
+            let all = Ranges::below(self.end_of(id).seq);
+            for (_, channel) in self.channels.iter_mut().filter(|(it, _)| !it.is_ephemeral()) {
+                if channel.unfinished_in(id) > 0 && !channel.has_in_flight(id) {
+                    topic_decision!(
+                        self.name,
+                        "ends a replay of chapter {name}, because another node is the home"
+                    );
+                    channel.finish_elsewhere(id, &all);
+                }
+            }
         }
     }
 
