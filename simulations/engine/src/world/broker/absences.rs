@@ -194,9 +194,10 @@ impl World<'_> {
         (node, seen): (NodeId, Sighting),
         awaited: &Awaited,
     ) -> Option<&'static str> {
-        // A node that resumes and stops at once is listed only between two samples.
+        // A node that starts or resumes, and stops at once, is listed only between two samples.
         let resumed_at = self.last_resumed(viewer).max(self.last_resumed(seen.index));
-        if self.now <= seen.listed_at.max(resumed_at) + nanos(FOLLOWS_WITHIN) {
+        let returned_at = resumed_at.max(b.hosts[seen.index].up_since);
+        if self.now <= seen.listed_at.max(returned_at) + nanos(FOLLOWS_WITHIN) {
             return None;
         }
         // A new node at the same address takes the place of the old one at once.
