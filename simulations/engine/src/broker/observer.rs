@@ -312,9 +312,17 @@ impl Observer {
         self.ends.push(now);
     }
 
-    /// Notes the messages that a process has in its queues when it ends.
-    pub(crate) fn add_at_risk(&mut self, numbers: BTreeSet<u64>) {
-        self.at_risk.extend(numbers);
+    /// Notes the messages that a process has in one of its queues when it ends.
+    pub(crate) fn add_at_risk(&mut self, numbers: BTreeSet<u64>, place: Place) {
+        for number in numbers {
+            // A replay has messages that the channel has finished. Their end is no loss.
+            let is_replayed = matches!(place, Place::Channel(channel) if self
+                .message(number)
+                .is_some_and(|it| !it.missing_channels().contains(&Some(channel))));
+            if !is_replayed {
+                self.at_risk.insert(number);
+            }
+        }
     }
 
     /// Finds out which of them are destroyed, so that no drop by a policy can explain their
@@ -512,6 +520,17 @@ mod tests {
         observer.dropped(0, None, 2);
         let Figures { lost, dropped, .. } = figures(&mut observer);
         assert_eq!([lost, dropped], [1, 2]);
+    }
+
+    #[test]
+    fn a_replay_that_a_crash_ends_does_not_turn_a_drop_into_a_loss() {
+        let mut observer = acknowledged(1, 1.0);
+        observer.finished(0, 0, NS_PER_S);
+        observer.dropped(0, Some(1), 1);
+        observer.add_at_risk([0].into(), Place::Channel(0));
+        observer.find_destroyed(BTreeSet::new);
+        let Figures { lost, dropped, .. } = figures(&mut observer);
+        assert_eq!([lost, dropped], [0, 1]);
     }
 
     #[test]

@@ -116,7 +116,9 @@ impl Process {
         let Some(hosted) = self.topics.get(&topic) else { return Vec::new() };
         let core = hosted.stored.lock();
         let mut all = Vec::new();
-        if !core.has_limits() {
+        // A policy may have dropped messages just before it was replaced by one without limits.
+        let has_had_limits = self.dropped.contains_key(&(topic, None));
+        if !core.has_limits() && !has_had_limits {
             return all;
         }
         let stats = core.limit_stats();

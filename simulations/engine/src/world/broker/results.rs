@@ -52,8 +52,8 @@ impl World<'_> {
                 b.observer.dropped(topic, channel, count);
             }
         }
-        for (_, numbers) in process.unfinished(self.broker_now(index)) {
-            b.observer.add_at_risk(numbers);
+        for (place, numbers) in process.unfinished(self.broker_now(index)) {
+            b.observer.add_at_risk(numbers, place);
         }
     }
 
