@@ -21,13 +21,14 @@ const LIMITS: PullLimits = PullLimits { messages_max: 1, bytes_max: 1 };
 struct Wanted {
     id: ConsumerId,
     locality: Locality,
+    is_topology_aware: bool,
     sample_rate: u8,
     seed: u64,
 }
 
 impl Wanted {
     const fn at(id: ConsumerId, locality: Locality) -> Self {
-        Self { id, locality, sample_rate: 0, seed: 1 }
+        Self { id, locality, is_topology_aware: true, sample_rate: 0, seed: 1 }
     }
 }
 
@@ -39,6 +40,7 @@ fn subscribe(topic: &mut Topic<MemoryDisk>, wanted: Wanted) -> Result<Arc<Woken>
         msg_timeout: Duration::from_secs(60),
         sample_rate: wanted.sample_rate,
         locality: wanted.locality,
+        is_topology_aware: wanted.is_topology_aware,
         seed: wanted.seed,
     };
     topic.subscribe("c", settings)?;
@@ -47,12 +49,17 @@ fn subscribe(topic: &mut Topic<MemoryDisk>, wanted: Wanted) -> Result<Arc<Woken>
 
 /// A channel whose three consumers wait for `rdy` messages each. The farthest has waited longest.
 fn three_that_wait(rdy: u64) -> (Topic<MemoryDisk>, [Arc<Woken>; 3]) {
+    three_that_wait_with(rdy, true)
+}
+
+fn three_that_wait_with(rdy: u64, is_topology_aware: bool) -> (Topic<MemoryDisk>, [Arc<Woken>; 3]) {
     let mut topic = topic_named("t", &MemoryDisk::default(), 100);
     channel(&mut topic, "c");
     let consumers =
         [(FAR, Locality::Global), (SAME_REGION, Locality::Region), (NEAR, Locality::Zone)];
     let signals = consumers.map(|(id, locality)| {
-        let signal = subscribe(&mut topic, Wanted::at(id, locality)).expect("subscribes");
+        let wanted = Wanted { is_topology_aware, ..Wanted::at(id, locality) };
+        let signal = subscribe(&mut topic, wanted).expect("subscribes");
         topic.set_ready("c", id, rdy);
         assert!(topic.park("c", id, NOW, &mut Wakes::default()), "nothing to take yet");
         signal
@@ -107,6 +114,25 @@ fn a_burst_goes_farther_only_when_the_near_ones_are_full() {
     assert_eq!(woken(&signals), [0, 1, 1]);
     assert_eq!([pull(&mut topic, NEAR), pull(&mut topic, SAME_REGION)], [2, 2]);
     assert_eq!(localities(&mut topic), [2, 2, 0]);
+}
+
+#[test]
+fn without_the_experiment_a_near_worker_comes_first_only_while_it_is_idle() {
+    let (mut topic, signals) = three_that_wait_with(20, false);
+    let ids = IdSource::new(1, 0);
+    for (id, expected) in [(NEAR, [0, 0, 1]), (SAME_REGION, [0, 1, 1]), (FAR, [1, 1, 1])] {
+        publish(&mut topic, &ids, &["job"], 0);
+        assert_eq!(woken(&signals), expected);
+        assert_eq!(pull(&mut topic, id), 1);
+        assert!(topic.park("c", id, NOW, &mut Wakes::default()));
+    }
+}
+
+#[test]
+fn without_the_experiment_workers_of_all_zones_share_a_burst() {
+    let (mut topic, _) = three_that_wait_with(20, false);
+    publish(&mut topic, &IdSource::new(1, 0), &["job"; 9], 0);
+    assert_eq!([NEAR, SAME_REGION, FAR].map(|id| pull(&mut topic, id)), [3, 3, 3]);
 }
 
 #[test]

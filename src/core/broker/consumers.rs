@@ -174,7 +174,7 @@ impl Consumers {
                 self.wait_queue.late.push(id);
                 self.wait_queue.put_last(consumer, LATE);
             } else {
-                self.wait_queue.set_rank(consumer, consumer.locality as Rank);
+                self.wait_queue.set_rank(consumer, consumer.usual_rank);
             }
             self.renew_listener(id);
         }
@@ -258,8 +258,8 @@ impl Consumers {
 
     /// Wakes waiting consumers for `count` new messages: nearest first, then longest waiting.
     ///
-    /// Near consumers are filled before farther ones are woken. Among equally near ones each new
-    /// message wakes one more, so that a burst is shared.
+    /// The consumers of one rank are filled before those of the next are woken. Within a rank each
+    /// new message wakes one more, so that a burst is shared.
     pub(crate) fn wake_for(&mut self, count: u64, wakes: &mut Wakes) {
         let mut left = count;
         let mut near = 0;
@@ -507,6 +507,8 @@ pub(crate) struct Consumer {
     signal: Arc<dyn Signal>,
     msg_timeout: Duration,
     locality: Locality,
+    /// Its rank while it lets no message time out.
+    usual_rank: Rank,
     rank: Rank,
     /// Its number in the wait queue, reserved when it let a message time out and kept until it gets
     /// a message.
@@ -557,12 +559,15 @@ impl Consumer {
     fn new(settings: ConsumerSettings) -> Self {
         let sample = (settings.sample_rate > 0)
             .then(|| (settings.sample_rate, SmallRng::seed_from_u64(settings.seed)));
+        let ranked_as =
+            if settings.is_topology_aware { settings.locality } else { Locality::Global };
         Self {
             id: settings.id,
             signal: settings.signal,
             msg_timeout: settings.msg_timeout,
             locality: settings.locality,
-            rank: settings.locality as Rank,
+            usual_rank: ranked_as as Rank,
+            rank: ranked_as as Rank,
             ticket: None,
             is_stuck: false,
             can_listen: false,
@@ -645,6 +650,12 @@ impl Consumer {
 
     pub(crate) const fn locality(&self) -> Locality {
         self.locality
+    }
+
+    /// How near it counts among the waiting consumers of its rank. A worker that has a job already
+    /// would let the next one wait, while a farther one might be idle.
+    fn nearness_in_queue(&self) -> Locality {
+        if self.is_idle() && self.ticket.is_none() { self.locality } else { Locality::Global }
     }
 
     /// Whether it has answered nothing for a whole timeout. One that polls stands for many workers.
@@ -758,7 +769,7 @@ impl Deadlines {
     }
 }
 
-/// Consumers of a lower rank get messages first. It is their [`Locality`], [`LATE`] or [`HANGING`].
+/// Consumers of a lower rank get messages first. It is a [`Locality`], [`LATE`] or [`HANGING`].
 pub(crate) type Rank = usize;
 
 /// The rank of a consumer that has let a message time out, until that message is delivered again.
@@ -775,6 +786,7 @@ enum WaitState {
     Away,
     /// In the queue.
     Waiting {
+        nearness: Locality,
         /// Smaller for consumers that have waited longer.
         number: u64,
         /// Its credit when it entered this state.
@@ -793,7 +805,7 @@ enum WaitState {
 #[derive(Debug, Default)]
 struct WaitQueue {
     /// Nearest first, then longest waiting.
-    waiting: BTreeMap<(Rank, u64), ConsumerId>,
+    waiting: BTreeMap<(Rank, Locality, u64), ConsumerId>,
     next_number: u64,
     /// The total credit of the waiting consumers.
     credit: u64,
@@ -820,8 +832,9 @@ impl WaitQueue {
         self.leave(consumer);
         let number = consumer.ticket.unwrap_or(self.next_number);
         let credit = consumer.credit().min(CREDIT_MAX);
-        consumer.wait_state = WaitState::Waiting { number, credit };
-        self.waiting.insert((consumer.rank, number), consumer.id);
+        let nearness = consumer.nearness_in_queue();
+        consumer.wait_state = WaitState::Waiting { nearness, number, credit };
+        self.waiting.insert((consumer.rank, nearness, number), consumer.id);
         self.next_number += 1;
         self.credit += credit;
     }
@@ -831,8 +844,8 @@ impl WaitQueue {
         let wait_state = std::mem::take(&mut consumer.wait_state);
         match wait_state {
             WaitState::Away => {}
-            WaitState::Waiting { number, credit } => {
-                self.waiting.remove(&(consumer.rank, number));
+            WaitState::Waiting { nearness, number, credit } => {
+                self.waiting.remove(&(consumer.rank, nearness, number));
                 self.credit -= credit;
             }
             WaitState::Woken { credit } => {
@@ -992,6 +1005,9 @@ pub struct ConsumerSettings {
     pub sample_rate: u8,
     /// How near it is.
     pub locality: Locality,
+    /// Whether it is filled before a farther consumer gets anything, as in NSQ's experiment.
+    /// Otherwise it comes before those only while it has nothing to do.
+    pub is_topology_aware: bool,
     /// A random number, for sampling and for its turn among the listeners.
     pub seed: u64,
 }

@@ -83,6 +83,7 @@ pub(crate) fn consumer(
         msg_timeout: MINUTE,
         sample_rate: 0,
         locality: Locality::Global,
+        is_topology_aware: false,
         seed: 1,
     };
     topic.subscribe(channel, settings).expect("subscribes");

@@ -90,6 +90,7 @@ fn topic(
             msg_timeout: Duration::from_secs(1 << 20),
             sample_rate: 0,
             locality: Locality::Global,
+            is_topology_aware: false,
             seed: 1,
         };
         core.subscribe(channel, consumer).unwrap();

@@ -69,6 +69,7 @@ impl Bench {
                 msg_timeout: Duration::from_millis(TIMEOUT_MS),
                 sample_rate: 0,
                 locality: Locality::Global,
+                is_topology_aware: false,
                 seed: 1,
             };
             topic.subscribe("c", settings).unwrap();

@@ -544,6 +544,7 @@ fn pull(
             msg_timeout: Duration::from_millis(MSG_TIMEOUT_MS.unsigned_abs()),
             sample_rate: 0,
             locality: Locality::Global,
+            is_topology_aware: true,
             seed: 1,
         };
         world.topic().subscribe(&name, settings).expect("subscribes");

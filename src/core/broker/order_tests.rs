@@ -216,6 +216,7 @@ fn load(
         msg_timeout,
         sample_rate: 0,
         locality: Locality::Global,
+        is_topology_aware: false,
         seed: 1,
     };
     topic.lock().subscribe("c", consumer).unwrap();

@@ -32,6 +32,7 @@ fn waiting(channel_name: &str, count: u64, mem_queue_size: u64) -> Topic<MemoryD
             msg_timeout: MINUTE,
             sample_rate: 0,
             locality: [Locality::Zone, Locality::Region, Locality::Global][id as usize % 3],
+            is_topology_aware: true,
             seed: 1,
         };
         topic.subscribe(channel_name, settings).expect("subscribes");

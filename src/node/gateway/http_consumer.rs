@@ -86,7 +86,8 @@ impl HttpConsumers {
         http_consumer.filter(|http_consumer| !http_consumer.client.wake.is_closed())
     }
 
-    /// The consumer of a channel. Makes both if necessary.
+    /// The consumer of a channel. Makes both if necessary. `is_shared`: another node has recorded
+    /// the channel for the cluster.
     ///
     /// # Errors
     ///
@@ -96,13 +97,17 @@ impl HttpConsumers {
         registry: &Arc<Registry>,
         topic: Arc<Topic>,
         channel: &ChannelName,
+        is_shared: bool,
     ) -> Result<Arc<HttpConsumer>, SubscribeError> {
         if let Some(http_consumer) = self.find(topic.name(), channel) {
             http_consumer.topic.unlocked().await;
             return Ok(http_consumer);
         }
         topic.channels().create_for_client(channel).await;
-        topic.channels().share(channel).await;
+        // Each record of the channel would make all nodes exchange their settings once more.
+        if !is_shared {
+            topic.channels().share(channel).await;
+        }
         let names = (topic.name().clone(), channel.clone());
         let mut open = self.open.lock();
         if let Some(http_consumer) =
@@ -208,6 +213,7 @@ impl HttpConsumer {
             msg_timeout: LINGER, // each take sets its own
             sample_rate: 0,
             locality: Locality::Global,
+            is_topology_aware: false,
             seed: 0,
         };
         topic.channels().subscribe(channel, consumer)?;

@@ -78,6 +78,7 @@ fn drain(topic: &mut Topic<DirDisk>, channel: &str) -> Delivered {
         msg_timeout: Duration::from_secs(60),
         sample_rate: 0,
         locality: Locality::Global,
+        is_topology_aware: false,
         seed: 1,
     };
     topic.set_paused(false, now, &mut wakes);

@@ -62,6 +62,7 @@ async fn topic(folder: &Path) -> Arc<Topic> {
         msg_timeout: Duration::from_secs(60),
         sample_rate: 0,
         locality: Locality::Global,
+        is_topology_aware: false,
         seed: 1,
     };
     topic.channels().subscribe("c", settings).unwrap();

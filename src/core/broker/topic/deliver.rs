@@ -214,6 +214,7 @@ mod tests {
             msg_timeout: Duration::from_secs(60),
             sample_rate: 0,
             locality: Locality::Global,
+            is_topology_aware: false,
             seed: 1,
         };
         topic.subscribe("c", consumer).expect("subscribes");

@@ -292,6 +292,7 @@ mod tests {
             msg_timeout: MINUTE,
             sample_rate: 0,
             locality: Locality::Global,
+            is_topology_aware: false,
             seed: 1,
         };
         topic.subscribe("c", settings).expect("subscribes");

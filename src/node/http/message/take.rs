@@ -71,6 +71,8 @@ struct Take {
     interest: Arc<Interest>,
     /// Whether it waits long enough to leave out the nodes at which `interest` listens.
     relies_on_interest: bool,
+    /// Whether the node of the worker has recorded the channel for the cluster.
+    is_shared: bool,
     /// Those of the last round.
     refusals: Vec<Refusal>,
 }
@@ -196,6 +198,7 @@ impl Take {
             batch,
             interest,
             relies_on_interest,
+            is_shared: query.first("shared").is_some(),
             refusals,
         })
     }
@@ -208,7 +211,13 @@ impl Take {
             None if creates => registry.topic(&self.topic).await.map_err(|_| EXITING)?,
             None => return Ok(None),
         };
-        match self.node.gateway.http_consumers().open(registry, topic, &self.channel).await {
+        match self
+            .node
+            .gateway
+            .http_consumers()
+            .open(registry, topic, &self.channel, self.is_shared)
+            .await
+        {
             Ok(http_consumer) => Ok(Some(http_consumer)),
             Err(SubscribeError::TooManyConsumers(_)) => Err(TOO_MANY_CONSUMERS),
             Err(SubscribeError::Exiting) => Err(EXITING),

@@ -147,6 +147,7 @@ impl Session {
             msg_timeout: self.settings.msg_timeout,
             sample_rate: u8::try_from(self.settings.sample_rate).unwrap_or(0),
             locality,
+            is_topology_aware: options.is_topology_aware,
             seed: rand::random(),
         }
     }

@@ -98,6 +98,7 @@ impl Process {
             msg_timeout: self.options.msg_timeout,
             sample_rate: 0,
             locality,
+            is_topology_aware: false,
             seed: conn,
         }
     }

@@ -178,7 +178,11 @@ impl RemoteChannel {
     fn url(&self, query: &str) -> String {
         let topic = escaped(&self.topic);
         let channel = escaped(&self.channel);
-        format!("http://{}{TAKE_PATH}?topic={topic}&channel={channel}&{query}", self.peer.http)
+        // A node that has the topic has shared the channel when it made its own consumer.
+        let own = self.node.gateway.http_consumers().find(&self.topic, &self.channel);
+        let shared = if own.is_some() { "&shared=true" } else { "" };
+        let address = &self.peer.http;
+        format!("http://{address}{TAKE_PATH}?topic={topic}&channel={channel}&{query}{shared}")
     }
 }
 
