@@ -146,7 +146,10 @@ async fn exchange_regularly(registry: &Arc<Registry>) {
             }
             _ = rounds.tick() => { forget_deleted_names(registry); some_members(registry, 1) }
             () = registry.next_change_of_settings() => {
-                has_settings = true;
+                if !std::mem::replace(&mut has_settings, true) {
+                    // The present members hear of the first change anyway, and are no arrivals.
+                    arrivals.find(registry);
+                }
                 forget_deleted_names(registry);
                 registry.with_settings(|executor| executor.save_cluster_settings()).await;
                 some_members(registry, NOTIFIED_MAX)

@@ -96,7 +96,12 @@ async fn at_another_node(
     mut refusal: ApiError,
 ) -> Outcome {
     let is_publish = matches!(request.uri.path(), "/pub" | "/mpub");
-    let http = gateway.http_for(secret_of(request).as_ref());
+    let secret = secret_of(request);
+    // If a kept connection has just ended, nobody knows whether the publish is stored.
+    let http = match is_publish {
+        true => gateway.http_for(secret.as_ref()),
+        false => gateway.http_for_worker(secret.as_ref()),
+    };
     let mut target = Target::of(&request.uri)?;
     let wait = wait_of(request);
     let until = Instant::now() + wait;
