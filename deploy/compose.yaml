@@ -11,6 +11,8 @@ x-node: &node
   build: { context: .., dockerfile: deploy/Dockerfile }
   # A stop may need -stop-wait for running jobs, and then syncs its files.
   stop_grace_period: 90s
+  # Compose stops in reverse order. Workers need the balancer until their jobs have ended.
+  depends_on: [balancer]
   command:
     - /nsqd
     - -data-path=/data
@@ -39,7 +41,6 @@ services:
     image: haproxy:lts-alpine
     volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
     ports: ["127.0.0.1:4155:4155", "127.0.0.1:4156:4156"]
-    depends_on: [node1, node2, node3]
 
 volumes:
   node1:

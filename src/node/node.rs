@@ -68,6 +68,7 @@ impl Node {
         tls: &Arc<ClientConfig>,
     ) -> Self {
         let forwarder = Arc::new(Forwarder::new(&registry));
+        let peer_reports = Arc::new(PeerReports::new(&registry));
         let handles = Handles::of_process(Arc::clone(registry.data_path().open_files()));
         let hostname = match node_names::name_of(&options.http_address.to_string()) {
             // The nodes of `grapevine cluster` stand for machines with those names.
@@ -83,10 +84,17 @@ impl Node {
             lookup_http_port: None,
             http_auth: None,
             tls_files: TlsFiles::default(),
-            gateway: Gateway::of_node(&options, tls, &registry, &forwarder, Arc::clone(&handles)),
+            gateway: Gateway::of_node(
+                &options,
+                tls,
+                &registry,
+                &forwarder,
+                &peer_reports,
+                Arc::clone(&handles),
+            ),
             forwarder,
             drain: Arc::new(Drain::new(&registry)),
-            peer_reports: Arc::new(PeerReports::new(&registry)),
+            peer_reports,
             handles,
             crashes: Crashes::default(),
             backup_files: Mutex::default(),

@@ -161,17 +161,13 @@ impl Replication {
 
     /// Whether too few nodes are within reach for `-min-replicas`.
     pub(crate) fn lacks_nodes(&self, now: Moment) -> bool {
-        let min = usize::from(self.options.config.min_replicas);
-        if min <= 1 {
-            return false;
-        }
-        let core = &self.state.lock().core;
-        core.available_nodes(now).len() + 1 < min.min(core.replicas_possible())
+        // With the default, the replicator's lock is not needed.
+        self.options.config.min_replicas > 1 && self.state.lock().core.lacks_nodes(now)
     }
 
     /// Whether the nodes that have fallen silent would be enough for `-min-replicas`.
     pub(crate) fn misses_enough_for_replicas(&self) -> bool {
-        self.state.lock().core.silent_nodes() >= usize::from(self.options.config.min_replicas)
+        self.state.lock().core.misses_enough_for_replicas()
     }
 
     /// See [`ShortageWait::may_wait`].

@@ -25,6 +25,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(5);
 /// Waits for a signal or the end of a drain, and then until the node may close its ports.
 pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announcer) {
     let registry = &node.registry;
+    let executor = registry.executor();
     let signal = tokio::select! {
         signal = stopping.wait() => Some(signal),
         () = drain::watch(&node.drain) => None,
@@ -41,7 +42,12 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
         advance(registry, &mut stop, StopStep::EndDeliveries).await;
         open_streams_for_leases(registry).await;
         let end_of_ports = stop.end_of_ports(&registry.replicator());
-        let answers = node.gateway.stop(registry.clock().instant(end_of_ports));
+        node.gateway.stop(registry.clock().instant(stop.end_of_new_jobs()));
+        let is_alone = !registry.replicator().can_lease();
+        if is_alone && !node.options.stop_wait.is_zero() && executor.may_have_running_jobs() {
+            info!("waiting for running jobs; a second signal stops at once");
+        }
+        let answers = node.gateway.await_consumers(registry.clock().instant(end_of_ports));
         tokio::join!(answers, advance(registry, &mut stop, StopStep::ClosePorts));
         // The workers of other gateways may have begun their first jobs meanwhile.
         open_streams_for_leases(registry).await;
@@ -52,6 +58,7 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
     };
     if is_hurried {
         stop.hurry(registry.clock().moment());
+        node.gateway.stop(tokio::time::Instant::now());
     }
     info!(reason = signal.unwrap_or("drained"), "stopping");
     announcer.closing().await;
@@ -93,7 +100,7 @@ pub(super) async fn finish(
         info!(workers, "waiting for running jobs; a second signal stops at once");
     }
     tokio::select! {
-        () = node.gateway.stop(clock.instant(stop.end_of_workers())) => {}
+        () = node.gateway.await_consumers(clock.instant(stop.end_of_workers())) => {}
         _ = stopping.wait() => stop.hurry(clock.moment()),
     }
     node.gateway.dismiss_clients().await;

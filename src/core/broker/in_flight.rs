@@ -210,6 +210,11 @@ impl InFlight {
         all
     }
 
+    /// All entries, in no particular order.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &InFlightEntry> {
+        self.entries.values()
+    }
+
     /// The ids of the messages that were delivered within a time, ascending.
     pub(crate) fn delivered_in(&self, time: &std::ops::Range<Moment>) -> Vec<u64> {
         let within = self.entries.values().filter(|entry| time.contains(&entry.delivered_at));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use grapevine_broker::{Moving, Now, Topic, Wakes};
 use grapevine_hooks::decision;
 use grapevine_leases::JobLease;
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::{Chapter, Role};
 
 use crate::host::DiskOf;
@@ -103,6 +103,12 @@ impl<H: Host> Executor<'_, H> {
     pub fn may_have_running_jobs(self) -> bool {
         let topics = self.host().topics();
         topics.iter().any(|it| self.host().try_lock(it).is_none_or(|core| core.has_in_flight()))
+    }
+
+    /// When the oldest job that a consumer has was delivered. A disk that hangs hides its jobs.
+    pub(crate) fn oldest_running_job(self) -> Option<Moment> {
+        let topics = self.host().topics();
+        topics.iter().filter_map(|it| self.host().try_lock(it)?.oldest_running_job()).min()
     }
 
     /// Whether a consumer needs this process to answer a lease.

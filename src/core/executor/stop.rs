@@ -4,9 +4,10 @@
 //!    its messages.
 //! 2. It moves its homes, while the clients of its gateway answer the messages that they have. The
 //!    deadline moves too, for as long as that makes progress.
-//! 3. It refuses publishes with replicas, and hands its chapters over. Running jobs get leases.
+//! 3. It refuses publishes with replicas, ends its deliveries, and hands its chapters over. Running
+//!    jobs get leases.
 //! 4. It waits for the workers that are connected to it, up to `-stop-wait`. A kill now costs only
-//!    duplicates. If there are no leases, this wait comes before the handover.
+//!    duplicates. If no other node can keep leases, this wait comes before the handover.
 //! 5. It ends the leases of those that have not answered, so that their jobs come again at once.
 
 use std::time::Duration;
@@ -38,12 +39,19 @@ const OVERTIME_MAX: Duration = Duration::from_secs(20);
 /// Time between two looks at homes and chapters that move.
 const POLL_PERIOD: Duration = Duration::from_millis(10);
 
+/// Time between two looks at running jobs. Each visits all topics.
+const JOBS_POLL_PERIOD: Duration = Duration::from_millis(50);
+
+/// New jobs begin only in the first of so many parts of `-stop-wait`, and have the rest to end.
+const PARTS_OF_STOP_WAIT: u32 = 3;
+
 /// What a node that stops must do before the next [step](Stop::step).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum StopStep {
     /// Nothing, until this time.
     WaitUntil(Moment),
-    /// Let the gateway hand out no more messages.
+    /// Stop the gateway. Only workers whose older jobs still run get new ones, until
+    /// [`end_of_new_jobs`](Stop::end_of_new_jobs).
     EndDeliveries,
     /// Stop accepting connections.
     ClosePorts,
@@ -61,8 +69,8 @@ pub struct Stop {
     began: Moment,
     drain_on_stop: Duration,
     stop_wait: Duration,
-    /// When the gateway has handed out its last job. `stop_wait` begins then.
-    last_delivery: Moment,
+    /// When the gateway has begun to stop. `stop_wait` begins then.
+    gateway_stopped_at: Moment,
     is_hurried: bool,
     /// The time by which moving homes and running jobs have delayed the end.
     overtime: Duration,
@@ -93,7 +101,7 @@ impl Stop {
             began: now,
             drain_on_stop,
             stop_wait: Duration::ZERO,
-            last_delivery: now,
+            gateway_stopped_at: now,
             is_hurried: false,
             overtime: Duration::ZERO,
             drain,
@@ -122,12 +130,17 @@ impl Stop {
         self.began + self.drain_on_stop.max(ANSWER_TIME_MIN)
     }
 
+    /// When the last new job may begin.
+    pub fn end_of_new_jobs(&self) -> Moment {
+        self.gateway_stopped_at + self.stop_wait / PARTS_OF_STOP_WAIT
+    }
+
     /// When the gateway closes the connections that still have jobs.
     pub fn end_of_workers(&self) -> Moment {
         if self.is_hurried {
             return self.began;
         }
-        self.end_of_answers().max(self.last_delivery + self.stop_wait)
+        self.end_of_answers().max(self.gateway_stopped_at + self.stop_wait)
     }
 
     /// Until when the ports stay open for the gateway's consumers. Without leases, a handover would
@@ -193,7 +206,7 @@ impl Stop {
                 {
                     return StopStep::WaitUntil(check_at.min(self.end_of_deliveries()));
                 }
-                self.last_delivery = now;
+                self.gateway_stopped_at = now;
                 executor.leave_homes();
                 let until = self.end_of_homes().min(now + HOME_MOVE_MAX);
                 let progress = executor.progress_in_leaving_homes();
@@ -217,6 +230,9 @@ impl Stop {
             Phase::HasMovedHomes => {
                 if let Some((_, check_at)) = self.drain {
                     return StopStep::WaitUntil(check_at);
+                }
+                if self.awaits_jobs_alone(executor, now) {
+                    return StopStep::WaitUntil(now + JOBS_POLL_PERIOD);
                 }
                 self.phase = Phase::ClosingPorts;
                 StopStep::ClosePorts
@@ -243,6 +259,24 @@ impl Stop {
         }
     }
 
+    /// Whether the node must wait for running jobs with open ports, because no other node could
+    /// keep their leases.
+    fn awaits_jobs_alone<H: Host>(&self, executor: Executor<'_, H>, now: Moment) -> bool {
+        if now >= self.gateway_stopped_at + self.stop_wait
+            || executor.host().replicator().can_lease()
+        {
+            return false;
+        }
+        let oldest = executor.oldest_running_job();
+        let has_older_job = oldest.is_some_and(|began| began <= self.gateway_stopped_at);
+        if has_older_job && now < self.end_of_new_jobs() {
+            return true;
+        }
+        // With a backlog, some job would always be running.
+        executor.end_deliveries();
+        executor.oldest_running_job().is_some()
+    }
+
     /// Sees to it that no lease depends on this process.
     fn step_after_handover<H: Host>(&mut self, executor: Executor<'_, H>, now: Moment) -> StopStep {
         self.note_wait_for_workers(now);
@@ -252,7 +286,7 @@ impl Stop {
             self.phase = Phase::AwaitingLeases { until: now + LEASE_WAIT_MIN };
         }
         if let Phase::AwaitingLeases { until } = self.phase {
-            if now < until.max(self.last_delivery + self.stop_wait)
+            if now < until.max(self.gateway_stopped_at + self.stop_wait)
                 && executor.has_consumers_with_leases()
             {
                 return StopStep::WaitUntil(now + POLL_PERIOD);
@@ -332,6 +366,8 @@ impl<H: Host> Executor<'_, H> {
             // The next primary must not deliver again what was finished a moment ago.
             self.change(&topic, |core, _, _| core.end_chapters(EndReason::Exit));
         }
+        // The node follows no more requests, so it would deliver in spite of a pause.
+        self.end_deliveries();
         // The ports are closed, so other nodes must take the answers to receipts.
         self.lease_all();
         self.close_settings();

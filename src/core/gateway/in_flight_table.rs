@@ -430,6 +430,10 @@ impl InFlightTable {
         self.delivered.len()
     }
 
+    pub(crate) fn delivered_ids(&self) -> impl Iterator<Item = MessageId> {
+        self.delivered.keys().copied()
+    }
+
     /// Number of messages that wait for the client.
     pub fn waiting(&self) -> usize {
         self.waiting.len()

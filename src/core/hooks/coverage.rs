@@ -163,6 +163,7 @@ pub const POINTS: &[&str] = &[
     "return_after_forget_after",
     "old_replica_held_back",
     "alone_with_safety",
+    "consumer_leaves_cut_off_gateway",
 ];
 
 /// Every site that [`buggify!`](crate::buggify!) asks about, named after the deviation. A name

@@ -21,6 +21,7 @@ use rand::seq::SliceRandom as _;
 use tokio::sync::{mpsc, watch};
 
 use super::lookups::{IfLate, Lookups};
+use crate::peer_reports::PeerReports;
 use crate::registry::Registry;
 
 /// Stands for the gateway's own node in a list of addresses.
@@ -80,6 +81,8 @@ type Watched = HashMap<TopicName, watch::Sender<Option<Vec<String>>>>;
 #[derive(Clone)]
 pub(crate) struct Directory {
     source: Source,
+    /// Tells which nodes stop; `None` without a node.
+    reports: Option<Arc<PeerReports>>,
     options: Arc<Options>,
     /// All clients of a topic share one watch.
     watched: Arc<Mutex<Watched>>,
@@ -87,9 +90,19 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    pub(super) fn of_node(registry: Arc<Registry>, options: Arc<Options>) -> Self {
+    pub(super) fn of_node(
+        registry: Arc<Registry>,
+        reports: Arc<PeerReports>,
+        options: Arc<Options>,
+    ) -> Self {
         let source = Source::Gossip(registry);
-        Self { source, options, watched: Arc::default(), all: Arc::default() }
+        Self {
+            source,
+            reports: Some(reports),
+            options,
+            watched: Arc::default(),
+            all: Arc::default(),
+        }
     }
 
     /// `named`: TCP addresses of nodes that count as having every topic.
@@ -100,7 +113,7 @@ impl Directory {
         options: Arc<Options>,
     ) -> Self {
         let source = Source::Lookups { lookups: Lookups::new(lookups, http), named };
-        Self { source, options, watched: Arc::default(), all: Arc::default() }
+        Self { source, reports: None, options, watched: Arc::default(), all: Arc::default() }
     }
 
     /// Follows the nodes of a topic, for as long as the receiver is kept.
@@ -179,10 +192,9 @@ impl Directory {
             let mut roles = registry.existing_topic(topic).map(|topic| topic.watch_home());
             let role = roles.as_mut().map(|roles| trusted(registry, *roles.borrow_and_update()));
             let found = registry.cluster().view().producers(topic);
-            let count = found.len();
-            let others = self.others(found);
             // The own node announces a topic before it has made all of its channels.
-            let is_coming = others.len() < count && role.is_none();
+            let is_coming = role.is_none() && found.iter().any(|it| self.is_own(it));
+            let others = self.others(found);
             let others = delivering(registry, role.unwrap_or_default(), others);
             let mut nodes = Vec::from_iter(others.into_iter().map(|peer| peer.tcp));
             nodes.sort_unstable();
@@ -247,10 +259,18 @@ impl Directory {
         self.nearest_first(fresh)
     }
 
-    fn others(&self, nodes: impl IntoIterator<Item = Arc<Producer>>) -> Vec<Peer> {
+    fn is_own(&self, node: &Producer) -> bool {
         let own = (&*self.options.broadcast_address, self.options.advertised_tcp_port());
-        let others = nodes.into_iter().filter(|it| (&*it.broadcast_address, it.tcp_port) != own);
-        others.map(|node| Peer::of(&node)).collect()
+        (&*node.broadcast_address, node.tcp_port) == own
+    }
+
+    fn others(&self, nodes: impl IntoIterator<Item = Arc<Producer>>) -> Vec<Peer> {
+        let others = nodes.into_iter().filter(|it| !self.is_own(it));
+        let mut peers = Vec::from_iter(others.map(|node| Peer::of(&node)));
+        // A node that waits for its workers is still a member, but its ports are closed.
+        let closing = self.reports.as_ref().map(|it| it.stops().closing()).unwrap_or_default();
+        peers.retain(|peer| !closing.contains(&peer.http));
+        peers
     }
 
     /// Nodes in the own zone first. The order is random otherwise, so that the load is spread.

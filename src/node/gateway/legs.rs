@@ -17,13 +17,13 @@ use std::time::Duration;
 use bytes::BytesMut;
 use grapevine_broker::{Signal as _, WorkerState};
 use grapevine_client::{ClientError as LegError, Nodes};
-use grapevine_gateway::{InFlightTable, NodeId, Step, UNLISTED_IDLE_MAX};
+use grapevine_gateway::{Departure, InFlightTable, NodeId, Step, UNLISTED_IDLE_MAX, Verdict};
 use grapevine_leases::JobLease;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::frame::{self, Frame};
 use grapevine_protocol::{ChannelName, ClientError, Code, Moment, TopicName};
 use tokio::time::{Sleep, sleep, timeout};
-use tracing::debug;
+use tracing::{debug, info};
 
 use self::leg::Leg;
 use self::open::{Event, SubAnswers};
@@ -73,6 +73,7 @@ pub(crate) struct Legs {
     /// The leg that is read first, so that a busy one does not shut out the others.
     first: NodeId,
     in_flight_table: InFlightTable,
+    departure: Departure,
     events: Tasks<Event>,
     /// Whether the directory has answered.
     is_listed: bool,
@@ -85,9 +86,11 @@ pub(crate) struct Legs {
     has_touched: bool,
     /// The latest states that a standalone gateway has reported, by the id of the message.
     reported_leases: BTreeMap<u64, JobLease>,
-    /// Whether the worker has sent CLS, so that the end of its connection is no crash.
+    /// Whether the end of the connection is no crash, because the worker has sent CLS or the
+    /// gateway sends it away.
     is_dismissed: bool,
     is_closing: bool,
+    /// Whether they close because the gateway stops.
     is_stopping: bool,
     client: Arc<Client>,
     /// When it has subscribed, in Unix nanoseconds.
@@ -113,6 +116,8 @@ impl Legs {
         let mut legs = Self::new(Reach::Cluster, gateway, client, secret, topic, channel);
         legs.take_event(Event::Listed(gateway.directory.watch(&legs.topic)));
         legs.await_lost_nodes(gateway.down_addresses.subscribe());
+        legs.take_event(Event::CutOff(gateway.cut_off.subscribe()));
+        legs.await_stop();
         legs.subscribed().await?;
         if legs.legs.is_empty() {
             gateway.record_channel(&legs.topic, &legs.channel);
@@ -141,6 +146,7 @@ impl Legs {
         let mut legs =
             Self::new(Reach::Home, gateway, client, secret, topic.name().clone(), channel);
         legs.take_event(Event::Role(topic.watch_home()));
+        legs.await_stop();
         legs.in_flight_table.pass_late_messages();
         legs
     }
@@ -167,6 +173,7 @@ impl Legs {
             last_id: 0,
             first: 0,
             in_flight_table: InFlightTable::default(),
+            departure: Departure::default(),
             events: Tasks::default(),
             is_listed: false,
             opening: 0,
@@ -328,6 +335,8 @@ impl Legs {
         let is_ready = self.in_flight_table.is_ready();
         self.report_worker(if is_ready { ready } else { WorkerState::NotReady });
         self.settle(output);
+        // After all deliveries of this turn, so that a consumer with a new job is not idle.
+        self.review_departure(now);
         for (place, leg) in self.legs.values_mut().enumerate() {
             // The client counts at the node of its oldest leg.
             leg.set_counted(place == 0);
@@ -337,6 +346,23 @@ impl Legs {
         self.counted.waiting.set(self.in_flight_table.waiting());
         self.arm(cx, now);
         has_more
+    }
+
+    fn review_departure(&mut self, now: Moment) {
+        match self.departure.review(&self.in_flight_table, now) {
+            Verdict::Stays => {}
+            Verdict::GetsNoMoreJobs => {
+                self.is_stopping = true;
+                self.begin_closing();
+            }
+            Verdict::Leaves => {
+                let Self { topic, channel, .. } = self;
+                info!(%topic, %channel, "closing an idle consumer, because this gateway is cut off");
+                self.is_dismissed = true;
+                self.begin_closing();
+                self.client.wake.close();
+            }
+        }
     }
 
     /// Reads one leg. Returns `true` if `output` is full.
@@ -428,7 +454,8 @@ impl Legs {
         let retry = self.nodes.next_due();
         let has_unlisted = self.legs.values().any(|leg| !leg.is_listed());
         let check = has_unlisted.then(|| now + UNLISTED_IDLE_MAX);
-        let due = retry.into_iter().chain(check).fold(self.in_flight_table.next_due(), Moment::min);
+        let of_cores = self.in_flight_table.next_due().min(self.departure.next_due());
+        let due = retry.into_iter().chain(check).fold(of_cores, Moment::min);
         if self.armed <= now || due < self.armed {
             self.armed = due;
             if due < Moment::MAX {

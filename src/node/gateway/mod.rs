@@ -46,7 +46,7 @@ mod turns;
 pub(super) mod words;
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use grapevine_auth::Secret;
@@ -56,7 +56,7 @@ use grapevine_config::{Options, TlsRequired};
 use grapevine_executor::Request;
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{AddressHints, Credentials, HttpClient, Limits, Members};
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::Queue;
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -79,6 +79,7 @@ use super::tcp::session::SessionOptions;
 use super::tcp::transport::Transport;
 use crate::client::Client;
 use crate::handles::{Caller, Handles, OpenHandle, process_limit};
+use crate::peer_reports::PeerReports;
 use crate::tcp::options::session_options;
 
 /// The longest wait of a take.
@@ -132,7 +133,10 @@ pub(crate) struct Gateway {
     answer_times: AnswerTimes,
     reachability: Reachability,
     metrics: GatewayMetrics,
+    /// Whether its probe fails because it cannot reach the nodes that store new messages.
+    cut_off: watch::Sender<bool>,
     stop: watch::Sender<bool>,
+    end_of_new_jobs: OnceLock<Moment>,
     /// Set when a stop closes the connections that still have jobs.
     dismissal: watch::Sender<bool>,
 }
@@ -144,12 +148,14 @@ impl Gateway {
         tls: &Arc<ClientConfig>,
         registry: &Arc<Registry>,
         forwarder: &Arc<Forwarder>,
+        reports: &Arc<PeerReports>,
         handles: Arc<Handles>,
     ) -> Arc<Self> {
         // The gateway's port has checked the client's certificate and secret.
         let open = session_options(options, None, None);
         let open = Arc::new(SessionOptions { is_tls_required: false, ..(*open).clone() });
-        let directory = Directory::of_node(Arc::clone(registry), Arc::clone(options));
+        let directory =
+            Directory::of_node(Arc::clone(registry), Arc::clone(reports), Arc::clone(options));
         Self::new(options, tls, Some(Port::of_node(registry, forwarder, open)), directory, handles)
     }
 
@@ -198,7 +204,9 @@ impl Gateway {
             answer_times: AnswerTimes::new(NODE_TIMEOUT),
             reachability: Reachability::of("a node"),
             metrics: GatewayMetrics::default(),
+            cut_off: watch::Sender::new(false),
             stop: watch::Sender::new(false),
+            end_of_new_jobs: OnceLock::new(),
             dismissal: watch::Sender::new(false),
         })
     }
@@ -255,6 +263,11 @@ impl Gateway {
     /// Of the other nodes.
     pub(crate) const fn reachability(&self) -> &Reachability {
         &self.reachability
+    }
+
+    /// Tells the consumers whether the gateway is cut off.
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        self.cut_off.send_if_modified(|it| std::mem::replace(it, is_cut_off) != is_cut_off);
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
@@ -320,10 +333,16 @@ impl Gateway {
         });
     }
 
-    /// Takes no more clients and messages, and waits until the clients have answered those that
-    /// they have, at most until `deadline`. So a restart causes no duplicates.
-    pub(super) async fn stop(&self, deadline: tokio::time::Instant) {
+    /// Takes no more clients. The others get no messages after `end_of_new_jobs`, and are closed
+    /// when they have answered all. So a restart causes no duplicates.
+    pub(super) fn stop(&self, end_of_new_jobs: tokio::time::Instant) {
+        let left = end_of_new_jobs.saturating_duration_since(tokio::time::Instant::now());
+        self.end_of_new_jobs.get_or_init(|| self.clock.moment() + left);
         self.stop.send_replace(true);
+    }
+
+    /// Waits until a stop has closed all consumers, at most until `deadline`.
+    pub(super) async fn await_consumers(&self, deadline: tokio::time::Instant) {
         let ended = async {
             while self.metrics.consumers.get() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -341,7 +360,7 @@ impl Gateway {
             );
         }
         self.dismissal.send_replace(true);
-        self.stop(tokio::time::Instant::now() + DISMISSAL_TIME_MAX).await;
+        self.await_consumers(tokio::time::Instant::now() + DISMISSAL_TIME_MAX).await;
     }
 
     /// Connects to the member with the id `home`, through its gossip port. Several nodes may

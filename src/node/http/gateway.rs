@@ -5,7 +5,7 @@
 
 mod address;
 mod forward;
-mod ready;
+pub(crate) mod ready;
 pub(super) mod stats;
 mod sums;
 mod target;

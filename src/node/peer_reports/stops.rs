@@ -149,6 +149,13 @@ impl Stops {
         self.take_over(entries);
     }
 
+    /// The HTTP addresses of the nodes that have closed their ports, and have not ended yet.
+    pub(crate) fn closing(&self) -> Vec<String> {
+        let table = self.table.lock();
+        let closing = table.values().filter(|it| it.notice.stage == StopStage::Closing);
+        closing.map(|it| it.notice.name.clone()).collect()
+    }
+
     /// Gives up the messages of a stopped node.
     pub(crate) fn forget(&self, node: NodeId) {
         if let Some(entry) = self.table.lock().get_mut(&node.0) {

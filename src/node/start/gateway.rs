@@ -117,9 +117,10 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     info!(reason, "stopping");
     let clock = grapevine_clock::Clock::start();
     let steps = Stop::begin(clock.moment(), options.drain_on_stop, false);
-    let deadline = clock.instant(steps.with_stop_wait(options.stop_wait).end_of_workers());
+    let steps = steps.with_stop_wait(options.stop_wait);
+    gateway.stop(clock.instant(steps.end_of_new_jobs()));
     tokio::select! {
-        () = gateway.stop(deadline) => {}
+        () = gateway.await_consumers(clock.instant(steps.end_of_workers())) => {}
         _ = stopping.wait() => {}
     }
     gateway.dismiss_clients().await;

@@ -119,6 +119,7 @@ impl GatewayListeners {
         let tls = session.tls.clone().filter(|_| is_tls);
         if let Some(listener) = self.tcp {
             backend.gateway.serve(listener, session, tasks);
+            tasks.spawn(http::gateway::ready::watch_for_cut(backend.clone()));
         }
         if let Some(listener) = self.http {
             info!(address = listener.address(), tls = is_tls, "gateway HTTP: listening");

@@ -118,6 +118,23 @@ fn a_gateway_is_not_ready_while_the_other_nodes_may_go_on_without_it() {
     eventually("consumers can get its messages", || probes(&gateways.nodes[0])[0] == 200);
 }
 
+#[test]
+fn a_gateway_that_is_cut_off_closes_its_idle_consumers_and_keeps_a_busy_one() {
+    let gateways = Gateways::start();
+    let mut busy = subscribed(RawClient::v2(&gateways.tcp[0]), 1);
+    gateways.nodes[0].post_ok("/pub?topic=t", b"job");
+    let (id, ..) = busy.message();
+    let mut idle = subscribed(RawClient::v2(&gateways.tcp[0]), 1);
+    for node in &gateways.nodes[1..] {
+        node.freeze();
+    }
+    assert_eq!(idle.frame(), Frame::Closed);
+
+    busy.command(&format!("TOUCH {id}"), None);
+    busy.command("CLS", None);
+    assert_eq!(busy.frame(), Frame::Response("CLOSE_WAIT".into()));
+}
+
 /// NSQ's `nsq_tail` is go-nsq. Its next poll is out of the test's reach, so it gets each message
 /// only if the lookup that follows a lost connection leads to an open port.
 #[test]

@@ -1,9 +1,10 @@
 //! The topic's interface to [leases](grapevine_leases).
 
 use grapevine_leases::{Disconnect, JobLease};
-use grapevine_protocol::ChannelName;
+use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{ChapterName, Disk, LogId};
 
+use crate::topic::dead_letters::NO_CONSUMER;
 use crate::{ConsumerId, Now, Topic, Wakes};
 
 /// The messages that are about to move.
@@ -75,6 +76,13 @@ impl<D: Disk> Topic<D> {
             (name, channel.consumers().with_leases().map(|(_, count)| count).sum())
         });
         all.filter(|(_, count)| *count > 0).map(|(name, count)| (name.clone(), count)).collect()
+    }
+
+    /// When the oldest message was delivered that a consumer of a durable channel has.
+    pub fn oldest_running_job(&self) -> Option<Moment> {
+        let channels = self.durable_channels().filter(|_| !self.name.is_ephemeral());
+        let entries = channels.flat_map(|channel| channel.pending().in_flight().entries());
+        entries.filter(|it| it.consumer != NO_CONSUMER).map(|it| it.delivered_at).min()
     }
 
     /// Delivers nothing more, because the process is about to end.

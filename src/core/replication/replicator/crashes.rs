@@ -147,6 +147,17 @@ impl Replicator {
         self.liveness.gone_nodes().filter(|node| may_run(*node) && self.expects(*node)).count()
     }
 
+    /// Whether too few nodes are within reach for `min_replicas`.
+    pub fn lacks_nodes(&self, now: Moment) -> bool {
+        let min = usize::from(self.config.min_replicas);
+        self.available_nodes(now).len() + 1 < min.min(self.replicas_possible())
+    }
+
+    /// Whether the nodes that have fallen silent would be enough for `min_replicas`.
+    pub fn misses_enough_for_replicas(&self) -> bool {
+        self.silent_nodes() >= usize::from(self.config.min_replicas)
+    }
+
     /// Notes that the machine of `node` has closed their stream in order.
     pub fn note_closed_by(&mut self, node: NodeId) {
         self.liveness.crashes_mut().note_closed(node);

@@ -30,6 +30,8 @@ pub(super) enum Event {
     Opened(String, Box<Result<Connected, LegError>>),
     /// The nodes that are down or out of reach have changed.
     Lost(watch::Receiver<Addresses>),
+    /// The gateway is cut off from the other nodes, or no longer is.
+    CutOff(watch::Receiver<bool>),
     Stopping,
     /// The time for running jobs is up, so the gateway closes its clients.
     Dismissed,
@@ -107,6 +109,8 @@ impl Legs {
 
     pub(super) fn take_event(&mut self, event: Event) {
         match event {
+            // A new leg would only be closed again.
+            Event::Listed(_) | Event::Role(_) if self.is_stopping => {}
             Event::Listed(mut listed) => {
                 let nodes = listed.borrow_and_update().clone();
                 if let Some(nodes) = nodes {
@@ -147,9 +151,17 @@ impl Legs {
                 }
                 self.await_lost_nodes(lost);
             }
+            Event::CutOff(mut cut_off) => {
+                self.departure.set_cut_off(*cut_off.borrow_and_update());
+                self.await_change(async move {
+                    cut_off.changed().await.ok().map(|()| Event::CutOff(cut_off))
+                });
+            }
             Event::Stopping => {
-                self.is_stopping = true;
-                self.begin_closing();
+                // The client of a node's own port is free to connect to the other nodes.
+                let end =
+                    self.gateway.end_of_new_jobs.get().filter(|_| self.reach == Reach::Cluster);
+                self.departure.begin_stop(&self.in_flight_table, end.copied().unwrap_or_default());
                 let dismissal = stopped(self.gateway.dismissal.subscribe());
                 self.events.spawn(async move {
                     dismissal.await;
@@ -161,21 +173,23 @@ impl Legs {
     }
 
     pub(super) fn await_lost_nodes(&mut self, mut lost: watch::Receiver<Addresses>) {
+        self.await_change(async move { lost.changed().await.ok().map(|()| Event::Lost(lost)) });
+    }
+
+    pub(super) fn await_stop(&mut self) {
+        let stop = stopped(self.gateway.stop.subscribe());
         self.events.spawn(async move {
-            match lost.changed().await {
-                Ok(()) => Event::Lost(lost),
-                Err(_) => Event::Stopping,
-            }
+            stop.await;
+            Event::Stopping
         });
     }
 
-    /// Makes `change` the next event, unless the gateway stops first.
+    /// Makes `change` an event, unless its source is gone.
     fn await_change(&mut self, change: impl Future<Output = Option<Event>> + Send + 'static) {
-        let mut stop = self.gateway.stop.subscribe();
         self.events.spawn(async move {
-            tokio::select! {
-                Some(event) = change => event,
-                _ = stop.wait_for(|stop| *stop) => Event::Stopping,
+            match change.await {
+                Some(event) => event,
+                None => std::future::pending().await,
             }
         });
     }

@@ -11,11 +11,11 @@ use axum::extract::State;
 use axum::response::Response;
 use grapevine_http::plain;
 use grapevine_net::sockets;
-use grapevine_net::task::Tasks;
+use grapevine_net::task::{self, Tasks};
 use http::StatusCode;
 use tokio::time::timeout;
 
-use super::PortState;
+use super::{GatewayBackend, PortState};
 use crate::Node;
 use crate::gateway::Gateway;
 use crate::gateway::lookups::IfLate;
@@ -24,6 +24,9 @@ use crate::http::serving::why_cut_off;
 
 /// Longest search for a node that no lookup confirms. Kubernetes probes time out after a second.
 const SEARCH_TIME_MAX: Duration = Duration::from_millis(600);
+
+/// Time between two looks whether a gateway with consumers is cut off.
+const CUT_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// `OK`, or 503 and why not.
 pub(super) async fn ready(State(state): State<Arc<PortState>>) -> Response {
@@ -37,6 +40,30 @@ pub(super) async fn ready(State(state): State<Arc<PortState>>) -> Response {
         None => plain(StatusCode::OK, "OK"),
         Some(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, reason),
     }
+}
+
+/// Tells the gateway's consumers whether it is cut off, until it stops.
+///
+/// The probe also fails during a drain and a join. But such a gateway reaches all nodes, and a
+/// consumer that it closed might wait a minute for its next lookup.
+pub(crate) async fn watch_for_cut(backend: GatewayBackend) {
+    let gateway = &backend.gateway;
+    let watching = async {
+        loop {
+            task::pause(CUT_CHECK_PERIOD).await;
+            let has_consumers = gateway.metrics().consumers.get() > 0;
+            gateway.set_cut_off(has_consumers && is_cut_off(&backend).await);
+        }
+    };
+    tokio::select! {
+        () = watching => {}
+        () = gateway.stopping() => {}
+    }
+}
+
+async fn is_cut_off(backend: &GatewayBackend) -> bool {
+    let Some(node) = &backend.node else { return !finds_a_node(&backend.gateway).await };
+    node.registry.cluster().handle().why_shut_out().is_some() || why_cut_off(node).await.is_some()
 }
 
 async fn why_not_ready(node: &Node) -> Option<String> {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grapevine_broker::WorkerState;
-use grapevine_gateway::{InFlightTable, Step, Terms, Timeouts, UNLISTED_IDLE_MAX};
+use grapevine_gateway::{
+    Departure, InFlightTable, Step, Terms, Timeouts, UNLISTED_IDLE_MAX, Verdict,
+};
 use grapevine_leases::{Answer as LeaseAnswer, JobLease, Outcome};
 use grapevine_protocol::frame::{Message, Notification};
 use grapevine_protocol::{MessageId, Moment};
@@ -36,6 +38,7 @@ pub(crate) struct Session {
     number: u32,
     gateway: usize,
     table: InFlightTable,
+    departure: Departure,
     legs: BTreeMap<u32, OpenLeg>,
     /// For the ledgers: where each message with a lease came from, and its number, by id.
     origins: BTreeMap<(u64, Option<i64>), (Subscription, u64)>,
@@ -56,6 +59,7 @@ impl Session {
             number,
             gateway,
             table: InFlightTable::default(),
+            departure: Departure::default(),
             legs: BTreeMap::new(),
             origins: BTreeMap::new(),
             ready: 0,
@@ -208,7 +212,7 @@ impl Session {
         if self.table.is_ready() { WorkerState::Ready { seniority } } else { WorkerState::NotReady }
     }
 
-    /// Its state if its connection ends now. Only a gateway that stops closes a session.
+    /// Its state if its connection ends now. A session that the gateway closes is no crash.
     pub(crate) fn last_worker_state(&self) -> WorkerState {
         if self.is_closing {
             WorkerState::Dismissed
@@ -227,6 +231,18 @@ impl Session {
             outdated.push(number);
         }
         outdated
+    }
+
+    pub(crate) fn begin_stop(&mut self, end_of_new_jobs: Moment) {
+        self.departure.begin_stop(&self.table, end_of_new_jobs);
+    }
+
+    pub(crate) const fn set_cut_off(&mut self, is_cut_off: bool) {
+        self.departure.set_cut_off(is_cut_off);
+    }
+
+    pub(crate) fn review_departure(&mut self, now: Moment) -> Verdict {
+        self.departure.review(&self.table, now)
     }
 
     /// Returns the legs that must get CLS now.
@@ -258,7 +274,7 @@ impl Session {
 
     /// The next deadline, if it needs a new event.
     pub(crate) fn arm(&mut self, now: Moment) -> Option<Moment> {
-        let due = self.table.next_due();
+        let due = self.table.next_due().min(self.departure.next_due());
         if self.armed > now && self.armed <= due {
             return None;
         }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use grapevine_broker::WorkerState;
 use grapevine_executor::Executor;
-use grapevine_gateway::Step;
-use grapevine_protocol::MessageId;
+use grapevine_gateway::{Step, Verdict};
+use grapevine_hooks::sometimes;
+use grapevine_protocol::{MessageId, Moment};
 use grapevine_replication::HomeRole;
 
 use super::delivery::CRASH_AFTER;
@@ -36,6 +37,7 @@ impl World<'_> {
                 None => self.connect_to_gateway(b, consumer)?,
                 Some(gateway) if self.nodes[gateway].is_up() => {
                     self.follow_nodes(b, consumer, gateway)?;
+                    self.note_cut(b, consumer, gateway);
                     self.behave(b, consumer, tick);
                 }
                 Some(_) => {}
@@ -115,6 +117,17 @@ impl World<'_> {
         }
     }
 
+    /// Tells a session whether its gateway is cut off from nodes that go on without it.
+    fn note_cut(&self, b: &mut Brokers, consumer: u32, gateway: usize) {
+        let now = self.broker_now(gateway).mono;
+        let replicator = b.hosts[gateway].process.as_ref().and_then(|it| it.replicator());
+        let is_cut_off =
+            replicator.is_some_and(|it| it.lacks_nodes(now) && it.misses_enough_for_replicas());
+        if let Some(session) = b.gateways.session(consumer) {
+            session.set_cut_off(is_cut_off);
+        }
+    }
+
     /// Lets a consumer of the random load back off or disconnect now and then.
     fn behave(&mut self, b: &mut Brokers, consumer: u32, tick: u32) {
         let draw = b.rng.draw(&[SESSION, u64::from(consumer), u64::from(tick)]);
@@ -138,7 +151,7 @@ impl World<'_> {
         let now = self.broker_now(gateway).mono;
         session.settle(now, &mut steps);
         let number = session.number();
-        let is_over = session.is_over();
+        let verdict = session.review_departure(now);
         if let Some(due) = session.arm(now) {
             let at = self.nodes[gateway].clock.when(due).max(self.now + 1);
             let pause = Duration::from_nanos(at - self.now);
@@ -147,7 +160,13 @@ impl World<'_> {
         for step in steps {
             self.carry_out_step(b, consumer, (gateway, number), step);
         }
-        if is_over {
+        if verdict != Verdict::Stays {
+            self.begin_closing(b, consumer);
+        }
+        if verdict == Verdict::Leaves {
+            sometimes!("consumer_leaves_cut_off_gateway");
+            self.end_session(b, consumer);
+        } else if b.gateways.session(consumer).is_some_and(|it| it.is_over()) {
             self.end_session(b, consumer);
         }
     }
@@ -264,11 +283,18 @@ impl World<'_> {
         }
     }
 
-    /// Lets a gateway hand out no more messages. Each session ends once its consumer has answered.
-    pub(super) fn stop_gateway(&mut self, b: &mut Brokers, gateway: usize) {
+    /// Begins the stop of a gateway. Each session ends once its consumer has answered.
+    pub(super) fn stop_gateway(
+        &mut self,
+        b: &mut Brokers,
+        gateway: usize,
+        end_of_new_jobs: Moment,
+    ) {
         b.hosts[gateway].is_gateway_stopping = true;
         for consumer in b.gateways.consumers_at(gateway) {
-            self.begin_closing(b, consumer);
+            if let Some(session) = b.gateways.session(consumer) {
+                session.begin_stop(end_of_new_jobs);
+            }
             self.settle_session(b, consumer, Vec::new());
         }
     }

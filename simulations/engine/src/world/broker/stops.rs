@@ -87,7 +87,7 @@ impl World<'_> {
                 Some(StopStep::EndDeliveries) => {
                     b.hosts[index].leaves_homes_since = world.now;
                     world.is_drained(b, index)?;
-                    world.stop_gateway(b, index);
+                    world.stop_gateway(b, index, stop.end_of_new_jobs());
                 }
                 Some(StopStep::ClosePorts) => {
                     world.check_homes_left(b, index)?;
