@@ -13,7 +13,7 @@ use grapevine_config::{POLICY_BYTES_MAX, check_new_policies, read_text};
 use grapevine_process::terminal;
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{Member, PolicyDocument};
-use grapevine_remote::down::{errors_of, nodes_up};
+use grapevine_remote::down::{errors_of, nodes_up, stopping_nodes};
 use grapevine_remote::fan_out::{Timeout, split};
 use grapevine_remote::policy_effects::{Depths, Effects, depths};
 use grapevine_remote::servers::Servers;
@@ -67,11 +67,14 @@ pub fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
         let view = change_flags.node.view().await?;
         let servers = view.servers().clone();
         let members = view.members();
-        let missing = view.missing().await.clone();
+        let mut names = nodes_up(members);
+        let stopping = stopping_nodes(&servers, &names).await;
+        names.retain(|name| !stopping.contains(name));
+        let missing = view.missing().await.clone().with(Cause::Stopped, &stopping);
 
         let of_own_version = members.iter().filter(|member| member.producer.version == VERSION);
         let of_own_version = of_own_version.map(Member::name).collect();
-        let nodes = Nodes { servers, names: nodes_up(members), of_own_version, missing };
+        let nodes = Nodes { servers, names, of_own_version, missing };
         let (_, old) = nodes.newest().await?;
         match verb {
             Verb::Get => {

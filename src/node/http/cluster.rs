@@ -55,6 +55,8 @@ pub(super) async fn sync(State(node): State<Arc<Node>>, query: Query) -> Outcome
     let (me, _) = registry.cluster().handle().identity();
     if source == me || share::with_member(registry, source).await {
         Ok(empty())
+    } else if registry.replication().executor_state().is_stopping() {
+        Err(EXITING)
     } else {
         Err(ApiError::unavailable("NOT_SYNCED"))
     }

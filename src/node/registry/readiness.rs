@@ -70,8 +70,8 @@ impl Registry {
         let gossip = self.cluster.handle();
         Some(match self.startup.is_over() {
             false => self.startup.text(),
-            true if self.is_draining() => "DRAINING".to_owned(),
             true if self.replication.executor_state().is_stopping() => "EXITING".to_owned(),
+            true if self.is_draining() => "DRAINING".to_owned(),
             true if !self.health.is_ok() => self.health.text(),
             true if self.disk_space.is_over() => format!("NOK - {LIMIT_REACHED}"),
             true => match self.why_no_replicas() {

@@ -1,9 +1,11 @@
 //! Which members a request reaches, and which expected nodes it leaves out.
 
+use bytes::Bytes;
 use grapevine_admin::health::{MissingNodes, Selection};
 use grapevine_protocol::documents::Member;
+use http::Method;
 
-use crate::fan_out::Timeout;
+use crate::fan_out::{Timeout, side_by_side, split};
 use crate::servers::{Servers, Unanswered};
 use crate::survey;
 
@@ -33,6 +35,16 @@ pub fn errors_of(missing: &MissingNodes, consequence: &str) -> Vec<Unanswered> {
 pub fn nodes_up(members: &[Member]) -> Vec<String> {
     let up = members.iter().filter(|it| !it.is_down() && it.producer.http_port > 0);
     up.map(Member::name).collect()
+}
+
+/// Those of the `nodes` that still answer, but stop and take no more changes.
+pub async fn stopping_nodes(servers: &Servers, nodes: &[String]) -> Vec<String> {
+    let probes = side_by_side(nodes, Timeout::Page, |node| {
+        let servers = servers.clone();
+        async move { servers.send(Method::GET, &node, "/health/ready", Bytes::new()).await }
+    });
+    let (_, failures) = split(probes.await);
+    failures.into_iter().filter(Unanswered::is_stopping).map(|it| it.address).collect()
 }
 
 /// The consequence of a change that the cluster has recorded.

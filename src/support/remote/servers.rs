@@ -59,6 +59,12 @@ impl Unanswered {
         self.status.is_some() || self.reason == "Connection refused"
     }
 
+    /// Whether the node has handed its work over, and only waits for its running jobs.
+    pub fn is_stopping(&self) -> bool {
+        // A probe answers with plain text, which follows the status here.
+        self.status == Some(503) && self.reason.ends_with("EXITING")
+    }
+
     /// Whether the server finds fault with the request itself.
     pub fn is_refusal(&self) -> bool {
         self.status.is_some_and(|status| (400..500).contains(&status))

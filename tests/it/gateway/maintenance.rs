@@ -96,6 +96,50 @@ fn a_gateway_that_stops_hands_over_and_then_waits_for_its_own_worker() {
 }
 
 #[test]
+fn a_worker_whose_older_job_still_runs_gets_new_ones_from_a_gateway_that_stops() {
+    let mut cluster = with_job(&["-stop-wait=1h"]);
+    let (mut worker, id) = stop_with_running_job(&cluster);
+    for node in &cluster.nodes[1..] {
+        node.post_ok("/pub?topic=t", b"short");
+        assert_eq!(worker.take(), "short");
+    }
+    worker.command(&format!("FIN {id}"), None);
+    assert!(cluster.nodes[0].wait().success());
+    wait_until_finished(&cluster.nodes[1..]);
+}
+
+#[test]
+fn commands_count_a_node_that_waits_for_a_job_as_stopped() {
+    let cluster = with_job(&["-stop-wait=1h"]);
+    let _worker = stop_with_running_job(&cluster);
+    for asked in &cluster.nodes[..2] {
+        for command in ["create t/other", "pause t/c", "resume t/c", "delete -yes t/other"] {
+            assert_says(asked, command, 0, "will apply the change when it is back");
+        }
+    }
+    set_policy(&cluster.nodes[1], "channel = \"c\"\nmax_attempts = 5");
+    assert_says(&cluster.nodes[0], "policy remove -yes", 0, "saved on 2 nodes");
+}
+
+#[test]
+fn a_single_node_waits_for_the_job_of_a_worker_at_its_own_port() {
+    let mut cluster = cluster(1, &["-msg-timeout=15m", "-stop-wait=1h"]);
+    let node = &mut cluster.nodes[0];
+    node.post_ok("/pub?topic=t", b"long");
+    let mut worker = subscribed(RawClient::v2(&node.tcp()), 2);
+    let (id, ..) = worker.message();
+    node.signal(Signal::TERM);
+    eventually("it waits", || node.log().contains("waiting for running jobs"));
+    node.post_ok("/pub?topic=t", b"short");
+    assert_eq!(worker.take(), "short");
+
+    worker.command(&format!("FIN {id}"), None);
+    assert!(node.wait().success());
+    node.launch();
+    wait_until_finished(&cluster.nodes);
+}
+
+#[test]
 fn a_second_signal_ends_that_wait_and_the_job_comes_again_at_once() {
     let mut cluster = with_job(&["-stop-wait=1h"]);
     let _worker = stop_with_running_job(&cluster);

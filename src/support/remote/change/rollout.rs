@@ -156,6 +156,9 @@ impl<'a> Rollout<'a> {
             // A failure would make scripts repeat the replay, and deliver everything twice.
             error.reason += &format!(", {REPLAYS_LATER}");
             self.report.later.push(error);
+        } else if error.is_stopping() {
+            error.reason = format!("the node is stopping, {APPLIES_LATER}");
+            self.report.later.push(error);
         } else {
             error.reason += "; the change is recorded, and the node will apply it by itself";
             self.report.failed.push(error);
