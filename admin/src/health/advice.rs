@@ -190,7 +190,7 @@ impl Kind {
                 "More consumers do not help. Choose a finer key, or give that key its own topic."
             }
             Self::LimitTooLow => "Publish less, or raise the limit with `grapevine policy edit`.",
-            Self::DeadLetters | Self::OldDeadLetters => {
+            Self::DeadLetters | Self::Rejections | Self::OldDeadLetters => {
                 "`grapevine dead list QUEUE` shows the reasons. Then use `dead return` to retry, \
                  or `dead drop` to delete."
             }

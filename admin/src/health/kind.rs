@@ -100,6 +100,7 @@ kinds! {
     UnevenHomes "uneven_homes" Notice "uneven homes";
     Paused "paused" Notice "paused";
     Throttled "throttled" Notice "throttled";
+    Rejections "rejections" Notice "rejected jobs";
     OldDeadLetters "old_dead_letters" Notice "old dead letters";
     // What a later build reports.
     #[serde(other)] Other "other" Warning "unhealthy";

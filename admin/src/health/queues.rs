@@ -45,7 +45,11 @@ impl Queue {
     pub fn troubles(&self) -> impl Iterator<Item = Kind> + use<> {
         // Ephemeral queues drop by design, and no publisher waits for them.
         let is_durable = !is_ephemeral(&self.topic) && !is_ephemeral(&self.channel);
-        let dead_letters = if self.dead_are_old { Kind::OldDeadLetters } else { Kind::DeadLetters };
+        let dead_letters = match (self.dead_are_old, self.dead_are_few_rejections) {
+            (true, _) => Kind::OldDeadLetters,
+            (false, true) => Kind::Rejections,
+            (false, false) => Kind::DeadLetters,
+        };
         let kinds = [
             self.full.then_some(Kind::Full),
             (self.overflow > 0.0 && is_durable).then_some(Kind::Overflow),
@@ -157,12 +161,18 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
     }
     // A channel has one line about its dead letters, although only some nodes get new ones.
     for (topic, channel, kind) in Vec::from_iter(found.keys().copied()) {
-        if kind == Kind::DeadLetters
-            && let Some((old, more_nodes)) = found.remove(&(topic, channel, Kind::OldDeadLetters))
-            && let Some((sum, nodes)) = found.get_mut(&(topic, channel, kind))
-        {
-            sum.add(&old);
-            nodes.extend(more_nodes);
+        let milder: &[Kind] = match kind {
+            Kind::DeadLetters => &[Kind::Rejections, Kind::OldDeadLetters],
+            Kind::Rejections => &[Kind::OldDeadLetters],
+            _ => &[],
+        };
+        for &other in milder {
+            if let Some((more, more_nodes)) = found.remove(&(topic, channel, other))
+                && let Some((sum, nodes)) = found.get_mut(&(topic, channel, kind))
+            {
+                sum.add(&more);
+                nodes.extend(more_nodes);
+            }
         }
     }
     let consumers = Consumers::of(heard);
@@ -321,7 +331,7 @@ fn sentences(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String
         ),
         Kind::BusyKey => busy_key(sum, &waiting),
         Kind::Throttled | Kind::LimitTooLow => throttled(sum, &waiting),
-        Kind::DeadLetters | Kind::OldDeadLetters => format!(
+        Kind::DeadLetters | Kind::Rejections | Kind::OldDeadLetters => format!(
             "The channel has {}. The oldest is from {}.",
             counted(sum.dead, "dead letter"),
             clock.ago(sum.oldest)

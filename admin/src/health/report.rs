@@ -340,6 +340,9 @@ pub struct Queue {
     /// Whether no dead letter has come lately.
     #[serde(skip_serializing_if = "is_default")]
     pub dead_are_old: bool,
+    /// Whether those that have come lately are only rejections of a small share of the jobs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dead_are_few_rejections: bool,
     /// The settings that apply, each with its origin. Only in a report about one queue.
     #[serde(skip_serializing_if = "is_default")]
     pub settings: Vec<String>,

@@ -79,7 +79,7 @@ fn for_queue(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
         Kind::Throttled | Kind::LimitTooLow => ("To speed it up, raise the limit.", policies),
         Kind::Paused => ("", button(&to, "unpause", &format!("Resume {name}"))),
         Kind::AttemptsFail => ("Fix the consumers, and then retry the jobs.", retry_button(&to)),
-        Kind::DeadLetters | Kind::OldDeadLetters => {
+        Kind::DeadLetters | Kind::Rejections | Kind::OldDeadLetters => {
             ("Read the reasons, and then return or drop the dead letters.", letters)
         }
         Kind::AllFailing => ("Fix the consumers, and then return the dead letters.", letters),

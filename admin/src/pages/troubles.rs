@@ -171,7 +171,7 @@ impl Frame {
     /// The page that shows the cause of a trouble, and has the buttons for it.
     fn link_of(&self, Trouble { kind, nodes, topic, channel, .. }: &Trouble) -> String {
         match (kind, &nodes[..]) {
-            (Kind::DeadLetters | Kind::OldDeadLetters, _) if self.may_change => {
+            (Kind::DeadLetters | Kind::Rejections | Kind::OldDeadLetters, _) if self.may_change => {
                 self.link(&["topics", topic, channel, "dead"])
             }
             _ if !channel.is_empty() => self.link(&["topics", topic, channel]),

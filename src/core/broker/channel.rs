@@ -73,6 +73,8 @@ pub(crate) struct Counters {
     pub(crate) dead: u64,
     /// The dead letters that operators have made.
     given_up: u64,
+    /// Those that workers have rejected.
+    rejected: u64,
     pub(crate) dropped: Dropped,
 }
 
@@ -578,6 +580,7 @@ impl Channel {
             finished: self.counters.finishes,
             dead: self.counters.dead,
             given_up: self.counters.given_up,
+            rejected: self.counters.rejected,
             overflowed: self.counters.dropped.overflow,
             expired: self.counters.dropped.expired,
             retries: self.counters.requeues + self.counters.timeouts,

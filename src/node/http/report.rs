@@ -65,8 +65,15 @@ fn report(node: &Node, selection: &Selection) -> Report {
     let mut queues = Vec::new();
     for topic in &topics {
         for mut queue in topic.gauges().queues(topic.name(), now) {
+            if queue.dead > 0 && !queue.dead_are_old {
+                let source = registry.existing_topic(&queue.topic);
+                queue.dead_are_few_rejections = source
+                    .is_some_and(|it| !it.gauges().has_alarming_letters(&queue.channel, now.mono));
+            }
             homes::excuse_consumers(&mut queue, topic.home_role(), registry.is_draining());
-            if queue.consumers == 0 && reconnecting.covers(|| queue.name()) {
+            // A node that stops sends its consumers away, and its messages wait for its return.
+            let is_restarting = queue.consumers == 0 && reconnecting.covers(|| queue.name());
+            if is_restarting || node.gateway.is_stopping() {
                 queue.lag = 0;
             }
             queues.push(queue);

@@ -361,6 +361,14 @@ impl Gauges {
         busy.filter_map(|it| it.gauge.channel.clone()).collect()
     }
 
+    /// Whether a channel has lately got dead letters other than the usual few rejections.
+    pub(crate) fn has_alarming_letters(&self, channel: &str, now: Moment) -> bool {
+        let measured = self.0.lock();
+        let mut queues = measured.queues.iter();
+        let found = queues.find(|it| it.gauge.channel.as_deref() == Some(channel));
+        found.is_none_or(|it| it.trends.has_alarming_letters(now))
+    }
+
     /// The channels that have consumers.
     pub(crate) fn consumed_channels(&self) -> Vec<ChannelName> {
         let measured = self.0.lock();

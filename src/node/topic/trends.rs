@@ -31,8 +31,19 @@ const RISES_MIN: usize = 3;
 /// Dead letters count as still coming for this time after the last one.
 const ARRIVING_FOR: Duration = Duration::from_secs(120);
 
+/// So many finished jobs make up for one rejection. So more than one job in five is too many.
+const FINISHED_PER_REJECTION: u64 = 4;
+
+/// Rejections are alarming once there are so many beyond that share. A channel that rejects one job
+/// in 25 reaches this by chance about once in a billion jobs.
+const EXCESS_REJECTIONS_MIN: u64 = 8;
+
 #[derive(Debug, Default)]
 pub(super) struct Trends {
+    /// The jobs that must be finished to make up for the rejections so far.
+    rejection_debt: u64,
+    /// When the channel last got a dead letter that is not among the usual few rejections.
+    last_alarming_letter: Option<Moment>,
     failures: Option<Failures>,
     backlogs: VecDeque<(Moment, u64)>,
     /// When a publish has last made the backlog longer.
@@ -53,6 +64,7 @@ impl Trends {
     /// Adds a round, in which the queue has changed from `before` to `gauge`.
     pub(super) fn update(&mut self, before: &Gauge, gauge: &Gauge, now: Moment) {
         self.count_attempts(before, gauge, now);
+        self.count_dead_letters(before, gauge, now);
         if gauge.received > before.received && gauge.waiting > before.waiting {
             self.last_arrival = Some(now);
         }
@@ -78,6 +90,25 @@ impl Trends {
         all.surplus = surplus.min(SURPLUS_MAX);
         let unfinished = gauge.waiting + gauge.in_flight + gauge.deferred;
         self.failures = (all.surplus > 0 && unfinished >= FAILING_MESSAGES_MIN).then_some(all);
+    }
+
+    fn count_dead_letters(&mut self, before: &Gauge, gauge: &Gauge, now: Moment) {
+        let rejected = gauge.rejected.saturating_sub(before.rejected);
+        let finished = gauge.finished.saturating_sub(before.finished);
+        let alarming_debt = EXCESS_REJECTIONS_MIN * FINISHED_PER_REJECTION;
+        let debt = self.rejection_debt + rejected * FINISHED_PER_REJECTION;
+        // The limit lets a few finished jobs end the warning after a long outage.
+        self.rejection_debt = debt.saturating_sub(finished).min(2 * alarming_debt);
+
+        let has_other_letters = gauge.dead.saturating_sub(before.dead) > rejected;
+        if has_other_letters || rejected > 0 && self.rejection_debt >= alarming_debt {
+            self.last_alarming_letter = Some(now);
+        }
+    }
+
+    /// Whether jobs have lately used up their attempts, or too many of them were rejected.
+    pub(super) fn has_alarming_letters(&self, now: Moment) -> bool {
+        self.last_alarming_letter.is_some_and(|at| now.since(at) < ARRIVING_FOR)
     }
 
     /// The failed and the successful attempts, if nearly all have failed for a while.
@@ -140,6 +171,27 @@ mod tests {
         let throttled = |waiting| Gauge { waiting, is_throttled: true, ..Gauge::default() };
         assert!(after(230, |it| throttled((it / 60 + 1) * 1_000 - it)).keeps_growing());
         assert!(!after(230, |it| throttled(it.min(10) * 1_000 - it)).keeps_growing());
+    }
+
+    #[test]
+    fn rejections_are_alarming_only_above_a_fifth_of_the_jobs() {
+        let is_alarming = |rejected: u64, finished: u64| {
+            let gauge = |second| Gauge {
+                dead: second * rejected,
+                rejected: second * rejected,
+                finished: second * finished,
+                ..Gauge::default()
+            };
+            after(60, gauge).has_alarming_letters(at(60))
+        };
+        assert_eq!([is_alarming(4, 96), is_alarming(20, 80)], [false, false]);
+        assert_eq!([is_alarming(25, 75), is_alarming(1, 0)], [true, true]);
+    }
+
+    #[test]
+    fn one_job_that_has_used_up_its_attempts_is_alarming_for_two_minutes() {
+        let trends = after(1, |it| Gauge { dead: it, finished: it * 1_000, ..Gauge::default() });
+        assert!(trends.has_alarming_letters(at(100)) && !trends.has_alarming_letters(at(130)));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::support::{
     Cluster, GATEWAY_PORTS, Nsqd, Port, RawClient, Response, Running, assert_says, command_of,
-    eventually, gateway_address, get, post, request, set_policy,
+    eventually, gateway_address, get, post, request, set_policy, tool,
 };
 
 const DONE: &str = r#"{"done":1,"refused":[]}"#;
@@ -237,4 +237,21 @@ fn a_node_without_the_route_is_named_and_keeps_its_message() {
         assert!(answer.text().contains(&address.to_string()));
     }
     cluster.nodes[1].post_ok(&format!("/message/finish?receipt={}", job.receipt), b"");
+}
+
+#[test]
+fn status_warns_of_a_job_without_attempts_but_not_of_one_rejection() {
+    let node = Nsqd::start(&[]);
+    node.create_channel("t", "c");
+    set_policy(&node, "channel = \"c\"\nmax_attempts = 1");
+    let status = || tool(&node, "status -json");
+    node.post_ok("/pub?topic=t", b"hopeless");
+    node.post_ok("/message/reject", take(&node).receipt.as_bytes());
+    eventually("it is a notice", || status().1.contains(r#""kind":"rejections""#));
+    assert_eq!(status().0, Some(0));
+
+    node.post_ok("/pub?topic=t", b"failing");
+    node.post_ok("/message/requeue", take(&node).receipt.as_bytes());
+    eventually("it is a warning", || status().1.contains(r#""kind":"dead_letters""#));
+    assert_eq!(status().0, Some(1));
 }

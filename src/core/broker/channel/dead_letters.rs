@@ -156,6 +156,7 @@ impl Channel {
         self.pending.updates.finish_one(message);
         self.counters.dead += 1;
         self.counters.given_up += u64::from(cause.reason() == DeadReason::GivenUp);
+        self.counters.rejected += u64::from(cause.reason() == DeadReason::Rejected);
         self.is_dirty = true;
     }
 }

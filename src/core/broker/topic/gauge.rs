@@ -37,6 +37,8 @@ pub struct Gauge {
     pub dead: u64,
     /// Those of them that operators have made.
     pub given_up: u64,
+    /// Those of them that workers have rejected.
+    pub rejected: u64,
     /// Messages that were dropped since the start, because the queue was full.
     pub overflowed: u64,
     /// Messages that were dropped since the start, because they were too old.
