@@ -701,6 +701,37 @@ fn a_replay_that_cannot_follow_the_home_ends_when_its_consumers_have_answered() 
     assert_eq!(unfinished(&mut core), 0);
 }
 
+#[test]
+fn a_forgotten_chapter_retains_nothing_that_its_replicas_have_given_up() {
+    for is_given_up in [false, true] {
+        let mut history = History::new(1);
+        let now = history.now;
+        history.topic = topic(false, true, settings(), now);
+        history.is_ordered = false;
+        let wakes = &mut Wakes::default();
+        let mut batch = Batch::new();
+        batch.push(b"retained", 0);
+        history.topic.lock().publish(&mut batch, &history.ids, now, wakes).unwrap();
+        history.topic.lock().set_exporting(true, now, wakes);
+        assert!(history.write_chapter(|_| {}));
+        history.add_chapters();
+
+        let name = history.chapters[0].name;
+        let mut core = history.topic.lock();
+        core.set_exporting(false, now, wakes);
+        for channel in ["a", "b"] {
+            core.empty_channel(channel, wakes);
+        }
+        // The deletion of the topic has reached the replica before the chapter was attached.
+        if is_given_up {
+            let finished = [(Reader::Retention, Ranges::below(1))].into();
+            core.apply_remote_progress(name, &finished, now, wakes);
+        }
+        core.forget_chapter(name, wakes);
+        assert_eq!(core.unneeded_chapters(now).len(), usize::from(is_given_up));
+    }
+}
+
 /// Whether a start would discard the chapter of an export that it has interrupted, after `damage`
 /// has got the topic's disk and the names of its segments.
 fn discards_copy(is_paused: bool, damage: impl FnOnce(&MemoryDisk, &[String])) -> bool {

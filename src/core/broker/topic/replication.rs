@@ -396,6 +396,9 @@ impl<D: Disk> Topic<D> {
     pub fn forget_chapter(&mut self, name: ChapterName, wakes: &mut Wakes) {
         if let Some(id) = self.logs.id_of(name) {
             self.set_handed_over(name, None, wakes);
+            if let Some(log) = self.logs.get_mut(id) {
+                log.end_retention_with_replicas();
+            }
             self.set_role(id, Role::LocalOnly);
             for channel in self.channels.values_mut() {
                 channel.pass_finished(id);

@@ -180,6 +180,16 @@ impl<D: Disk> Topic<D> {
 }
 
 impl<D: Disk> TopicLog<D> {
+    /// Gives up all records of a chapter if its replicas have done so. The deletion of a topic may
+    /// have reached only them, because the chapter was about to be attached.
+    pub(crate) fn end_retention_with_replicas(&mut self) {
+        let end = self.records.end();
+        let first_retained = self.chapter.as_ref().and_then(|it| it.replicas_retain_from());
+        if first_retained.is_some_and(|first| first >= end.seq) {
+            self.retention.given_up = end;
+        }
+    }
+
     /// Leaves the records before `end` to the chapters that have their copies.
     pub(crate) fn end_retention_of_exported(&mut self, end: Position) {
         self.retention.exported = self.retention.exported.max(end);
