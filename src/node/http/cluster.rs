@@ -81,6 +81,10 @@ pub(super) async fn record(registry: &Arc<Registry>, queue: Queue, request: Requ
         let code = if is_pause { "EPHEMERAL_HAS_NO_CLUSTER_PAUSE" } else { "QUEUE_IS_EPHEMERAL" };
         return Err(ApiError::bad_request(code));
     }
+    // A topic that it created now would reach no other node.
+    if registry.replication().executor_state().is_stopping() {
+        return Err(EXITING);
+    }
     // It would wait here without end, whereas a command can go on to the next node.
     if registry.health().is_hanging() {
         return Err(ApiError::unavailable("DISK_HANGS"));

@@ -117,6 +117,7 @@ fn commands_count_a_node_that_waits_for_a_job_as_stopped() {
             assert_says(asked, command, 0, "will apply the change when it is back");
         }
     }
+    assert_says(&cluster.nodes[0], "create new", 0, "");
     set_policy(&cluster.nodes[1], "channel = \"c\"\nmax_attempts = 5");
     assert_says(&cluster.nodes[0], "policy remove -yes", 0, "saved on 2 nodes");
 }
