@@ -1,6 +1,6 @@
 // Publishes each line of its input as a job.
 const { createInterface } = require('node:readline')
-const { Publisher } = require('./grapevine')
+const { Publisher } = require('grapevine-client')
 
 const topic = process.env.TOPIC ?? 'emails'
 

@@ -15,6 +15,7 @@ async def main() -> None:
         if job := line.strip():
             await publisher.publish(TOPIC, job.encode())
             print("published", job, flush=True)
+    publisher.close()
 
 
 if __name__ == "__main__":

@@ -30,5 +30,7 @@ async def send_mail(body: bytes) -> None:
 if __name__ == "__main__":
     logging.basicConfig(format="%(message)s")
     logging.getLogger("grapevine").setLevel(logging.INFO)
+    # By default, tornado sends only ten requests at a time.
+    AsyncHTTPClient.configure(None, max_clients=12)
     worker = Worker(TOPIC, "send", send_mail, concurrency=12)
     asyncio.run(worker.run())

@@ -29,6 +29,9 @@ assert MAX_ATTEMPTS > 5, "otherwise a library that discards jobs would pass"
 # The seconds that the workers ask for.
 MESSAGE_TIMEOUT = 20
 
+# The examples that use a package of clients/, each with the user agent of its library.
+PACKAGES = {"go": "go-nsq/", "python": "pynsq/", "node": "nsqjs/"}
+
 # The `state` in /stats of a client that has sent CLS.
 CLOSING = 4
 
@@ -122,11 +125,26 @@ class Scenario:
             publisher.process.kill()
             check("published" not in publisher.output(), f"{publisher.log.stem} has published")
 
+    def put_workers_at_n1(self) -> None:
+        """The worker of a package chooses one gateway at random, so it is started until it has chosen n1."""
+
+        def has_chosen_n1(example: Example) -> bool:
+            gateways = gateways_of(example)
+            if gateways and HOSTS["n1"] not in gateways:
+                example.worker.process.kill()
+                example.worker.process.wait()
+                example.worker = example.start("worker", HOSTS)
+            return HOSTS["n1"] in gateways
+
+        self.wait_until("the workers have chosen n1", lambda it: it.name not in PACKAGES or has_chosen_n1(it))
+
     def kill_a_gateway(self) -> None:
         self.publish(numbered("before"))
         self.wait_until("the first jobs are done", lambda it: it.service.sent.issuperset(numbered("before")))
+        self.wait_until("the channels are empty", lambda it: self.unfinished(it) == 0)
         # The HTTP worker keeps no connection. Like the publishers, it begins with n1.
-        self.wait_until("the workers are connected to n1", lambda it: it.name == "http" or uses_n1(it))
+        self.put_workers_at_n1()
+        self.wait_until("the Rust worker uses n1", lambda it: it.name != "rust" or HOSTS["n1"] in gateways_of(it))
 
         held = ["failing", "flaky", *numbered("held")]
         for example in self.examples:
@@ -186,16 +204,18 @@ class Scenario:
             check("not a JSON object" in letters["garbled"]["detail"], wrong)
 
 
-def uses_n1(example: Example) -> bool:
-    command = ["ss", "-tnp", "state", "established", "dst", f"{HOSTS['n1']}:4155"]
-    return f"pid={example.worker.process.pid}," in subprocess.check_output(command, text=True)
+def gateways_of(example: Example) -> list[str]:
+    """The addresses to which its worker is connected."""
+    sockets = subprocess.check_output(["ss", "-tnp", "state", "established", "dport = :4155"], text=True)
+    return re.findall(rf"([\d.]+):4155 .*pid={example.worker.process.pid},", sockets)
 
 
 def check_capture(packets: Sequence[bytes], examples: Sequence[Example], folder: Path) -> None:
     captured = b"".join(packets)
     for example in examples:
-        lookup = f"GET /lookup?topic={example.topic}".encode()
-        check(example.name == "http" or lookup in captured, f"the capture lacks the lookups of {example.name}")
+        # What a client sends before TLS begins shows that the capture works.
+        plain = PACKAGES.get(example.name, f"GET /lookup?topic={example.topic}")
+        check(example.name == "http" or plain.encode() in captured, f"the capture lacks {plain}")
     for client in "application", "operator":
         secret = (folder / f"{client}.secret").read_bytes().strip()
         # Basic authentication would put it at any of three offsets in base64.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"emails/grapevine"
+	"grapevine"
 )
 
 func main() {

@@ -3,6 +3,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -11,7 +12,7 @@ import (
 	"os"
 	"time"
 
-	"emails/grapevine"
+	"grapevine"
 )
 
 const concurrency = 12
@@ -19,20 +20,20 @@ const concurrency = 12
 var mailURL = os.Getenv("MAIL_URL")
 var client = &http.Client{Timeout: 5 * time.Minute}
 
-func sendMail(body []byte) error {
-	var job struct {
+func sendMail(ctx context.Context, job grapevine.Job) error {
+	var mail struct {
 		ID string `json:"id"`
 	}
-	if err := json.Unmarshal(body, &job); err != nil || job.ID == "" {
+	if err := json.Unmarshal(job.Body, &mail); err != nil || mail.ID == "" {
 		return grapevine.Hopeless("the job is not a JSON object with an id")
 	}
-	request, err := http.NewRequest(http.MethodPost, mailURL, bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, mailURL, bytes.NewReader(job.Body))
 	if err != nil {
 		return err
 	}
 	request.Header.Set("Content-Type", "application/json")
 	// A job can come twice. The service recognises that by the key.
-	request.Header.Set("Idempotency-Key", job.ID)
+	request.Header.Set("Idempotency-Key", mail.ID)
 	response, err := client.Do(request)
 	if err != nil {
 		return err
@@ -55,7 +56,8 @@ func main() {
 		log.Fatal("MAIL_URL is not set")
 	}
 	topic := grapevine.Getenv("TOPIC", "emails")
-	if err := grapevine.Work(topic, "send", sendMail, concurrency); err != nil {
+	worker := grapevine.Worker{Topic: topic, Channel: "send", Handler: sendMail, Concurrency: concurrency}
+	if err := worker.Run(); err != nil {
 		log.Fatal(err)
 	}
 }

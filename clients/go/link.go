@@ -1,0 +1,91 @@
+package grapevine
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/nsqio/go-nsq"
+)
+
+// A delivery is a job that has arrived, and has not ended.
+type delivery struct {
+	message *nsq.Message
+	// It ends when the job is aborted.
+	ctx   context.Context
+	abort context.CancelFunc
+}
+
+// A link is a subscribed connection, with the jobs that came on it.
+type link struct {
+	*connection
+	subscription *subscription
+	// It is closed when CLS is answered, or has failed.
+	stopped chan struct{}
+
+	// The subscription's mutex guards these.
+	jobs       map[*delivery]bool
+	credit     int
+	isStopping bool
+}
+
+func (l *link) setCredit(credit int) {
+	if credit < 0 {
+		credit = 0
+	}
+	if limit := int(l.conn.MaxRDY()); credit > limit {
+		credit = limit
+	}
+	if credit != l.credit && !l.isStopping && l.isOpen() {
+		l.credit = credit
+		// OnIOError gets its error.
+		_ = l.conn.WriteCommand(nsq.Ready(credit))
+	}
+}
+
+// stop ends the deliveries, and tells the cluster that what follows is no crash.
+func (l *link) stop() {
+	if l.isStopping {
+		return
+	}
+	l.isStopping = true
+	go func() {
+		_ = l.request(context.Background(), nsq.StartClose())
+		close(l.stopped)
+	}()
+}
+
+// closeWhenStopped returns when the last answers are written.
+func (l *link) closeWhenStopped() {
+	<-l.stopped
+	l.close(errClosed)
+	select {
+	case <-l.flushed:
+	case <-time.After(attemptTime):
+	}
+}
+
+func (l *link) onMessage(message *nsq.Message) { l.subscription.receive(l, message) }
+
+func (l *link) onLateAnswer(text string) {
+	s := l.subscription
+	s.settings.log.Printf("%s: %s", l.address, text)
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	for job := range l.jobs {
+		if strings.Contains(text, string(job.message.ID[:])) {
+			job.abort()
+		}
+	}
+}
+
+// reportLoss logs a failure that has aborted jobs.
+func (l *link) reportLoss() {
+	<-l.alive.Done()
+	s := l.subscription
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if len(l.jobs) > 0 && !l.isStopping {
+		s.settings.log.Printf("%s: %v", l.address, l.err())
+	}
+}

@@ -1,0 +1,189 @@
+package grapevine
+
+import (
+	"context"
+	"math/rand"
+	"sync"
+	"time"
+
+	"github.com/nsqio/go-nsq"
+)
+
+const (
+	checkInterval       = 100 * time.Millisecond
+	quietMax            = 2 * time.Second
+	pauseAfterAllFailed = time.Second
+	connectionsMax      = 16
+)
+
+// A subscription has the connections of a worker, and shares out their credit (RDY).
+//
+// One gateway reaches the jobs of all nodes, so the newest connection has all the credit. A gateway that stops keeps a
+// connection with running jobs open, but soon sends nothing more, and does not say so. A worker with free places
+// therefore leaves a connection that has running jobs and is quiet. That connection closes when its jobs have ended.
+type subscription struct {
+	settings    *settings
+	subscribe   *nsq.Command
+	concurrency int
+	// It runs in a goroutine of its own, and must answer the message.
+	handle func(job *delivery)
+
+	mutex sync.Mutex
+	// The newest is last. A lost one stays until its handlers have returned, because they keep their places.
+	links      []*link
+	quietSince time.Time
+	closing    sync.WaitGroup
+	isClosed   bool
+}
+
+// maintain runs until the context ends, or until the first subscription is refused.
+func (s *subscription) maintain(ctx context.Context) error {
+	gateways := s.settings.gateways
+	// Workers begin at random, so that they spread over the gateways.
+	next := rand.New(rand.NewSource(time.Now().UnixNano())).Intn(len(gateways))
+	failures := 0
+	hasSubscribed := false
+	for ; ctx.Err() == nil; _ = sleep(ctx, checkInterval) {
+		if !s.needsLink() {
+			continue
+		}
+		address := gateways[next].tcp
+		next = (next + 1) % len(gateways)
+		err := s.addLink(ctx, address)
+		switch {
+		case err == nil:
+			failures = 0
+			hasSubscribed = true
+		// Later, the cause may be one node's auth file, or an auth server that is down.
+		case isRefused(err) && !hasSubscribed:
+			return err
+		case ctx.Err() == nil:
+			s.settings.log.Printf("%s: %v", address, err)
+			failures++
+			if failures%len(gateways) == 0 {
+				_ = sleep(ctx, pauseAfterAllFailed)
+			}
+		}
+	}
+	return nil
+}
+
+func (s *subscription) needsLink() bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if len(s.links) == 0 {
+		return true
+	}
+	newest := s.links[len(s.links)-1]
+	if !newest.isOpen() {
+		return true
+	}
+	// A gateway that stops closes a connection without jobs by itself.
+	if len(newest.jobs) == 0 || countJobs(s.links) >= s.concurrency {
+		s.quietSince = time.Now()
+	}
+	return time.Since(s.quietSince) > quietMax && len(s.links) < connectionsMax
+}
+
+func (s *subscription) addLink(ctx context.Context, address string) error {
+	l := &link{subscription: s, jobs: map[*delivery]bool{}, stopped: make(chan struct{})}
+	l.connection = newConnection(s.settings, address, l)
+	if err := l.request(ctx, s.subscribe); err != nil {
+		l.close(err)
+		return err
+	}
+	go l.reportLoss()
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.links = append(s.links, l)
+	s.shareCredit()
+	return nil
+}
+
+func (s *subscription) receive(l *link, message *nsq.Message) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if l.isStopping {
+		message.RequeueWithoutBackoff(0)
+		return
+	}
+	job := &delivery{message: message}
+	job.ctx, job.abort = context.WithCancel(l.alive)
+	l.jobs[job] = true
+	s.quietSince = time.Now()
+	s.shareCredit()
+	go func() {
+		s.handle(job)
+		job.abort()
+		s.mutex.Lock()
+		defer s.mutex.Unlock()
+		delete(l.jobs, job)
+		s.shareCredit()
+	}()
+}
+
+// shareCredit needs the mutex.
+func (s *subscription) shareCredit() {
+	if s.isClosed {
+		return
+	}
+	newest := s.links[len(s.links)-1]
+	var older []*link
+	for _, l := range s.links[:len(s.links)-1] {
+		l.setCredit(0)
+		if len(l.jobs) > 0 {
+			older = append(older, l)
+		} else {
+			s.closeLink(l)
+		}
+	}
+	newest.setCredit(s.concurrency - countJobs(older))
+	s.links = append(older, newest)
+}
+
+func (s *subscription) closeLink(l *link) {
+	l.stop()
+	s.closing.Add(1)
+	go func() {
+		defer s.closing.Done()
+		l.closeWhenStopped()
+	}()
+}
+
+func (s *subscription) jobs() []*delivery {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	var jobs []*delivery
+	for _, l := range s.links {
+		for job := range l.jobs {
+			jobs = append(jobs, job)
+		}
+	}
+	return jobs
+}
+
+func (s *subscription) stop() {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	for _, l := range s.links {
+		l.stop()
+	}
+}
+
+func (s *subscription) close() {
+	s.mutex.Lock()
+	s.isClosed = true
+	for _, l := range s.links {
+		s.closeLink(l)
+	}
+	s.mutex.Unlock()
+	s.closing.Wait()
+}
+
+func countJobs(links []*link) int {
+	count := 0
+	for _, l := range links {
+		count += len(l.jobs)
+	}
+	return count
+}

@@ -1,0 +1,49 @@
+// Where the gateways are, and what they ask of a client.
+const { readFileSync } = require('node:fs')
+
+// For one attempt to connect or to publish.
+const ATTEMPT_MS = 5_000
+const RETRY_PAUSE_MS = 500
+
+class Gateway {
+  /** @param {string} address */
+  constructor(address) {
+    const parts = /^(\[[^\]]+\]|[^:[\]/\s]+)(?::(\d+))?(?::(\d+))?$/.exec(address.trim())
+    this.tcpPort = Number(parts?.[2] ?? 4155)
+    this.httpPort = Number(parts?.[3] ?? this.tcpPort + 1)
+    if (!parts || ![this.tcpPort, this.httpPort].every((port) => port > 0 && port < 65536)) {
+      throw new Error(`the gateway "${address}" is not HOST, HOST:PORT or HOST:PORT:HTTP_PORT`)
+    }
+    this.host = parts[1].replace(/[[\]]/g, '')
+    this.name = `${parts[1]}:${this.tcpPort}`
+  }
+}
+
+class Cluster {
+  /** @param {import('../types').ClusterOptions} options */
+  constructor(options) {
+    const listed = options.gateways?.length ? options.gateways : process.env.GATEWAYS || '127.0.0.1'
+    const addresses = typeof listed === 'string' ? listed.split(',') : listed
+    this.gateways = addresses.map((address) => new Gateway(address))
+
+    const caFile = options.caFile || process.env.CA_FILE
+    if (options.certFile && !caFile) throw new Error('certFile needs a caFile')
+    this.tls = caFile ? { ca: read(caFile), cert: read(options.certFile), key: read(options.keyFile) } : null
+    // The file may end in a newline, which is not a part of the secret.
+    this.secret = options.secret || read(process.env.SECRET_FILE)?.toString().trim()
+    this.retryMs = options.retryMs ?? 60_000
+    this.log = options.log ?? ((line) => console.error(line))
+  }
+}
+
+/** @param {string | undefined} path */
+function read(path) {
+  return path ? readFileSync(path) : undefined
+}
+
+/** Whether a topic or a channel may have this name. @param {string} text */
+function isName(text) {
+  return typeof text === 'string' && text.length <= 64 && /^[.\w-]+(#ephemeral)?$/.test(text)
+}
+
+module.exports = { ATTEMPT_MS, RETRY_PAUSE_MS, Cluster, Gateway, isName }

@@ -1,0 +1,2 @@
+// nsqjs has no types. Only the check of this package reads this file.
+declare module 'nsqjs'

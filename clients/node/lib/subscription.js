@@ -1,0 +1,190 @@
+// The connections of a worker, and their credit (RDY).
+//
+// One gateway reaches the jobs of all nodes, so the newest connection has all the credit. A gateway that stops keeps a
+// connection with running jobs open, but soon sends nothing more, and does not say so. A worker with free places
+// therefore leaves a connection that has running jobs and is quiet. That connection closes when its jobs have ended.
+const { randomInt } = require('node:crypto')
+const { setTimeout: sleep } = require('node:timers/promises')
+const { Connection } = require('./connection')
+const { Refused, textOf } = require('./errors')
+
+const CHECK_INTERVAL_MS = 100
+const QUIET_MAX_MS = 2_000
+const PAUSE_AFTER_ALL_FAILED_MS = 1_000
+const CONNECTIONS_MAX = 16
+
+/**
+ * A job that has arrived, and has not ended.
+ * @typedef {{ message: any, controller: AbortController }} Delivery
+ */
+
+// A subscribed connection, with the jobs that came on it.
+class Link {
+  /** @type {Set<Delivery>} */
+  jobs = new Set()
+  credit = 0
+  isStopping = false
+
+  /** @param {Connection} connection */
+  constructor(connection) {
+    this.connection = connection
+  }
+
+  /** @param {number} credit */
+  setCredit(credit) {
+    if (credit === this.credit || this.isStopping) return
+    this.credit = credit
+    this.connection.setCredit(credit)
+  }
+
+  /** Aborts the job that the gateway's error names, or else all. @param {string} [error] */
+  abortJobs(error) {
+    for (const job of this.jobs) {
+      if (!error || error.includes(job.message.id)) job.controller.abort()
+    }
+  }
+
+  // Ends the deliveries, and tells the cluster that what follows is no crash.
+  stop() {
+    if (!this.isStopping) this.connection.announceStop()
+    this.isStopping = true
+  }
+
+  close() {
+    this.stop()
+    return this.connection.end()
+  }
+}
+
+class Subscription {
+  #cluster
+  #queue
+  #handle
+  /** The newest is last. A lost one stays until its handlers have returned, because they keep their places.
+   * @type {Link[]} */
+  #links = []
+  /** @type {Set<Promise<void>>} */
+  #closing = new Set()
+  /** @type {Connection | null} */
+  #opening = null
+  #isStopping = false
+  #quietSince = performance.now()
+
+  /**
+   * @param {import('./cluster').Cluster} cluster
+   * @param {{ topic: string, channel: string, concurrency: number }} queue
+   * @param {(job: Delivery) => Promise<void>} handle It must answer the message.
+   */
+  constructor(cluster, queue, handle) {
+    this.#cluster = cluster
+    this.#queue = queue
+    this.#handle = handle
+  }
+
+  get jobs() {
+    return this.#links.flatMap((link) => [...link.jobs])
+  }
+
+  // Runs until `stop`, or until its first subscription is refused.
+  async maintain() {
+    const { gateways, log } = this.#cluster
+    // Workers begin at random, so that they spread over the gateways.
+    let next = randomInt(gateways.length)
+    let failures = 0
+    for (; !this.#isStopping; await sleep(CHECK_INTERVAL_MS)) {
+      if (!this.#needsLink()) continue
+      const gateway = gateways[next]
+      next = (next + 1) % gateways.length
+      try {
+        await this.#addLink(gateway)
+        failures = 0
+      } catch (error) {
+        if (this.#isStopping) return
+        // Later, the cause may be one node's auth file, or an auth server that is down.
+        if (error instanceof Refused && !this.#links.length) throw error
+        log(`${gateway.name}: ${textOf(error)}`)
+        failures += 1
+        if (failures % gateways.length === 0) await sleep(PAUSE_AFTER_ALL_FAILED_MS)
+      }
+    }
+  }
+
+  stop() {
+    this.#isStopping = true
+    this.#opening?.close()
+    for (const link of this.#links) link.stop()
+  }
+
+  async close() {
+    await Promise.all([...this.#closing, ...this.#links.map((link) => link.close())])
+  }
+
+  #needsLink() {
+    const newest = this.#links.at(-1)
+    if (!newest || newest.connection.error) return true
+    // A gateway that stops closes a connection without jobs by itself.
+    if (!newest.jobs.size || countJobs(this.#links) >= this.#queue.concurrency) this.#quietSince = performance.now()
+    return performance.now() - this.#quietSince > QUIET_MAX_MS && this.#links.length < CONNECTIONS_MAX
+  }
+
+  /** @param {import('./cluster').Gateway} gateway */
+  async #addLink(gateway) {
+    const { log } = this.#cluster
+    const connection = new Connection(this.#cluster, gateway, this.#queue)
+    this.#opening = connection
+    await connection.withinAttempt(connection.opened)
+    this.#opening = null
+
+    const link = new Link(connection)
+    connection.onMessage = (message) => this.#receive(link, message)
+    connection.onLateAnswer = (text) => {
+      log(`${gateway.name}: ${text}`)
+      link.abortJobs(text)
+    }
+    connection.closed.then((error) => {
+      if (link.jobs.size && !link.isStopping) log(`${gateway.name}: ${error.message}`)
+      link.abortJobs()
+    })
+    this.#links.push(link)
+    this.#shareCredit()
+  }
+
+  /** @param {Link} link @param {any} message */
+  async #receive(link, message) {
+    if (link.isStopping || link.connection.error) {
+      message.requeue(0, false)
+      return
+    }
+    const job = { message, controller: new AbortController() }
+    link.jobs.add(job)
+    this.#quietSince = performance.now()
+    this.#shareCredit()
+    await this.#handle(job)
+    link.jobs.delete(job)
+    // nsqjs writes the answer in the next tick, and it should come before a CLS.
+    process.nextTick(() => this.#shareCredit())
+  }
+
+  #shareCredit() {
+    const newest = this.#links[this.#links.length - 1]
+    const older = []
+    for (const link of this.#links.slice(0, -1)) {
+      link.setCredit(0)
+      if (link.jobs.size) {
+        older.push(link)
+      } else {
+        const closing = link.close().finally(() => this.#closing.delete(closing))
+        this.#closing.add(closing)
+      }
+    }
+    newest.setCredit(Math.max(this.#queue.concurrency - countJobs(older), 0))
+    this.#links = [...older, newest]
+  }
+}
+
+/** @param {Link[]} links */
+function countJobs(links) {
+  return links.reduce((count, link) => count + link.jobs.size, 0)
+}
+
+module.exports = { CHECK_INTERVAL_MS, Subscription }

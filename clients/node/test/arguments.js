@@ -1,0 +1,41 @@
+// What needs no cluster. The behaviour is tested in tests/clients of the repository.
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const { Publisher, Refused, Worker } = require('..')
+const { Cluster, Gateway } = require('../lib/cluster')
+const { Places } = require('../lib/places')
+
+test('addresses', () => {
+  const parts = (/** @type {string} */ address) => {
+    const gateway = new Gateway(address)
+    return [gateway.host, gateway.tcpPort, gateway.httpPort]
+  }
+  assert.deepEqual(parts('n1'), ['n1', 4155, 4156])
+  assert.deepEqual(parts(' n1:5000'), ['n1', 5000, 5001])
+  assert.deepEqual(parts('[::1]:5000:80'), ['::1', 5000, 80])
+  for (const address of ['', '::1', 'n1:', 'n1:0', 'n1:65535', 'http://n1']) assert.throws(() => parts(address))
+})
+
+test('arguments override the environment', () => {
+  process.env.GATEWAYS = 'n1,n2'
+  assert.equal(new Cluster({}).gateways.length, 2)
+  assert.equal(new Cluster({ gateways: ['n3'] }).gateways[0].host, 'n3')
+  delete process.env.GATEWAYS
+})
+
+test('wrong arguments fail before a connection is opened', async () => {
+  assert.throws(() => new Worker('topic', 'channel', () => {}, { concurrency: 0 }))
+  assert.throws(() => new Worker('topic', 'two words', () => {}))
+  await assert.rejects(new Publisher().publish('topic', ['one', 'two'], { id: 'both' }), Refused)
+})
+
+test('an aborted job gives up its turn', async () => {
+  const places = new Places(1)
+  const aborted = new AbortController()
+  assert.ok(await places.take(new AbortController().signal))
+  const second = places.take(aborted.signal)
+  const third = places.take(new AbortController().signal)
+  aborted.abort()
+  places.release()
+  assert.deepEqual([await second, await third], [false, true])
+})

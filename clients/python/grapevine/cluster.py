@@ -1,0 +1,93 @@
+"""Where the gateways are, and what they ask of a client."""
+
+import logging
+import os
+import re
+import ssl
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+log = logging.getLogger("grapevine")
+
+# Seconds for one attempt to connect or to publish, and between two attempts.
+ATTEMPT_TIME = 5.0
+RETRY_PAUSE = 0.5
+
+
+@dataclass(frozen=True)
+class Gateway:
+    host: str
+    tcp_port: int
+    http_port: int
+
+    @classmethod
+    def parse(cls, address: str) -> "Gateway":
+        parts = re.fullmatch(r"(\[[^\]]+\]|[^:\[\]/\s]+)(?::(\d+))?(?::(\d+))?", address.strip())
+        if parts:
+            tcp_port = int(parts[2] or 4155)
+            http_port = int(parts[3] or tcp_port + 1)
+            if 0 < tcp_port < 65536 and 0 < http_port < 65536:
+                return cls(parts[1].strip("[]"), tcp_port, http_port)
+        raise ValueError(f"the gateway {address!r} is not HOST, HOST:PORT or HOST:PORT:HTTP_PORT")
+
+    def address(self, port: int) -> str:
+        return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
+
+    def __str__(self) -> str:
+        return self.address(self.tcp_port)
+
+
+class Cluster:
+    """The settings that publishers and workers share.
+
+    `gateways`, `ca_file` and `secret` default to the variables GATEWAYS, CA_FILE and SECRET_FILE. Without those, they
+    suit `grapevine cluster`. A `ca_file` turns TLS on, and `cert_file` and `key_file` are for mutual TLS.
+    `retry_time` is the seconds for which a publisher repeats a request.
+    """
+
+    def __init__(
+        self,
+        gateways: Sequence[str] | str | None = None,
+        *,
+        ca_file: str | None = None,
+        cert_file: str | None = None,
+        key_file: str | None = None,
+        secret: str | None = None,
+        retry_time: float = 60,
+    ) -> None:
+        gateways = gateways or os.environ.get("GATEWAYS") or "127.0.0.1"
+        if isinstance(gateways, str):
+            gateways = gateways.split(",")
+        self.gateways = [Gateway.parse(address) for address in gateways]
+        self.ca_file = ca_file or os.environ.get("CA_FILE") or None
+        self.cert_file = cert_file
+        self.key_file = key_file
+        self.secret = secret or _read_secret()
+        self.retry_time = retry_time
+
+        self.tls = ssl.create_default_context(cafile=self.ca_file) if self.ca_file else None
+        if cert_file:
+            if self.tls is None:
+                raise ValueError("cert_file needs a ca_file")
+            self.tls.load_cert_chain(cert_file, key_file)
+
+    def pynsq_options(self) -> dict[str, Any]:
+        """The arguments for TLS and the secret."""
+        # With its own ssl_version, pynsq does not check the host name in the certificate.
+        tls_options = {"ca_certs": self.ca_file, "ssl_version": ssl.PROTOCOL_TLS_CLIENT}
+        if self.cert_file:
+            tls_options |= {"certfile": self.cert_file, "keyfile": self.key_file}
+        return {"tls_v1": self.tls is not None, "tls_options": tls_options, "auth_secret": self.secret}
+
+
+def is_name(text: str) -> bool:
+    """Whether a topic or a channel may have this name. pynsq's own check lets a final newline pass."""
+    return len(text) <= 64 and re.fullmatch(r"[.a-zA-Z0-9_-]+(#ephemeral)?", text) is not None
+
+
+def _read_secret() -> str | None:
+    path = os.environ.get("SECRET_FILE")
+    # The file may end in a newline, which is not a part of the secret.
+    return Path(path).read_text().strip() if path else None

@@ -1,0 +1,167 @@
+"""The connections of a worker, and their credit (RDY).
+
+One gateway reaches the jobs of all nodes, so the newest connection has all the credit. A gateway that stops keeps a
+connection with running jobs open, but soon sends nothing more, and does not say so. A worker with free places therefore
+leaves a connection that has running jobs and is quiet. That connection closes when its jobs have ended.
+"""
+
+import asyncio
+import random
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+import nsq  # type: ignore[import-untyped]
+
+from .cluster import Cluster, log
+from .connection import Connection
+from .errors import Refused
+from .job import Job
+
+# All in seconds.
+CHECK_INTERVAL = 0.1
+QUIET_MAX = 2.0
+PAUSE_AFTER_ALL_FAILED = 1.0
+
+CONNECTIONS_MAX = 16
+
+
+class Link:
+    """A subscribed connection, with the jobs that came on it and have not ended."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.jobs: set[Job] = set()
+        self.credit = 0
+        self._stopping: asyncio.Task[None] | None = None
+
+    @property
+    def is_open(self) -> bool:
+        return self.connection.error is None
+
+    @property
+    def is_stopping(self) -> bool:
+        return self._stopping is not None
+
+    def set_credit(self, credit: int) -> None:
+        credit = min(max(credit, 0), self.connection.credit_max)
+        if credit != self.credit and not self.is_stopping:
+            self.credit = credit
+            self.connection.send(nsq.ready(credit))
+
+    def abort_jobs(self, error: str | None = None) -> None:
+        """Aborts the job that the gateway's error names, or else all."""
+        for job in self.jobs:
+            if error is None or job.id in error:
+                job.aborted.set()
+
+    def stop(self) -> asyncio.Task[None]:
+        """Ends the deliveries, and tells the cluster that what follows is no crash."""
+
+        async def announce() -> None:
+            with suppress(OSError, Refused):
+                await self.connection.request(b"CLS\n")
+
+        self._stopping = self._stopping or asyncio.create_task(announce())
+        return self._stopping
+
+    def close(self) -> asyncio.Task[None]:
+        stopping = self.stop()
+        stopping.add_done_callback(lambda _: self.connection.close())
+        return stopping
+
+
+class Subscription:
+    def __init__(
+        self, cluster: Cluster, topic: str, channel: str, concurrency: int, on_job: Callable[[Link, Job], None]
+    ) -> None:
+        self._cluster = cluster
+        self._subscribe = nsq.subscribe(topic, channel)
+        self._concurrency = concurrency
+        self._on_job = on_job
+        # The newest is last. A lost one stays until its handlers have returned, because they keep their places.
+        self._links: list[Link] = []
+        # Workers begin at random, so that they spread over the gateways.
+        self._next = random.randrange(len(cluster.gateways))
+        self._quiet_since = time.monotonic()
+
+    async def maintain(self) -> None:
+        """Runs until it is cancelled, or until its first subscription is refused."""
+        failures = 0
+        while True:
+            if self._needs_link():
+                failures = 0 if await self._add_link() else failures + 1
+                if failures >= len(self._cluster.gateways):
+                    failures = 0
+                    await asyncio.sleep(PAUSE_AFTER_ALL_FAILED)
+            await asyncio.sleep(CHECK_INTERVAL)
+
+    def release(self, link: Link, job: Job) -> None:
+        """Frees the credit of a job that has ended."""
+        link.jobs.remove(job)
+        self._share_credit()
+
+    def stop(self) -> None:
+        for link in self._links:
+            link.stop()
+
+    async def close(self) -> None:
+        await asyncio.gather(*(link.close() for link in self._links))
+
+    def _job_count(self) -> int:
+        return sum(len(link.jobs) for link in self._links)
+
+    def _needs_link(self) -> bool:
+        if not self._links or not self._links[-1].is_open:
+            return True
+        # A gateway that stops closes a connection without jobs by itself.
+        if not self._links[-1].jobs or self._job_count() >= self._concurrency:
+            self._quiet_since = time.monotonic()
+        return time.monotonic() - self._quiet_since > QUIET_MAX and len(self._links) < CONNECTIONS_MAX
+
+    async def _add_link(self) -> bool:
+        gateway = self._cluster.gateways[self._next]
+        self._next = (self._next + 1) % len(self._cluster.gateways)
+        connection = Connection(self._cluster, gateway)
+        try:
+            await connection.request(self._subscribe)
+        except (OSError, Refused) as error:
+            # Later, the cause may be one node's auth file, or an auth server that is down.
+            if isinstance(error, Refused) and not self._links:
+                raise
+            log.warning("%s: %s", gateway, error)
+            return False
+        except asyncio.CancelledError:
+            connection.close()
+            raise
+        link = Link(connection)
+        connection.on_message = lambda message: self._receive(link, message)
+        connection.on_late_answer = link.abort_jobs
+        connection.on_close = lambda error: self._note_close(link, error)
+        self._links.append(link)
+        self._share_credit()
+        return True
+
+    def _receive(self, link: Link, message: nsq.Message) -> None:
+        if link.is_stopping or not link.is_open:
+            link.connection.send(nsq.requeue(message.id))
+            return
+        job = Job(message.body, message.id.decode(), message.attempts, message.timestamp)
+        link.jobs.add(job)
+        self._quiet_since = time.monotonic()
+        self._share_credit()
+        self._on_job(link, job)
+
+    def _note_close(self, link: Link, error: Exception) -> None:
+        if link.jobs and not link.is_stopping:
+            log.warning("%s: %s", link.connection.gateway, error)
+        link.abort_jobs()
+
+    def _share_credit(self) -> None:
+        *older, newest = self._links
+        for link in older:
+            link.set_credit(0)
+            if not link.jobs:
+                link.close()
+                self._links.remove(link)
+        newest.set_credit(self._concurrency - sum(len(link.jobs) for link in older))
