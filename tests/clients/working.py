@@ -1,0 +1,188 @@
+"""The cases of a worker."""
+
+import os
+import signal
+import time
+from typing import Any
+
+from application import Application, expect
+from harness.wire import get_json
+from proxy import Proxy, accepts
+from stage import PlainCluster, Stage, split
+
+
+def numbered(count: int) -> list[str]:
+    return [f"job-{number}" for number in range(count)]
+
+
+def start_with_a_surplus_job(stage: Stage) -> tuple[Application, Proxy]:
+    """One job runs, and another has arrived and waits for its place."""
+    stage.create()
+    application, tcp, _ = stage.start_behind_proxy()
+    tcp.extra_credit = 1
+    stage.publish(*numbered(2))
+    application.work(concurrency=1)
+    application.wait_for_starts(1)
+    stage.wait_for_counts(in_flight_count=2)
+    return application, tcp
+
+
+def a_job_is_touched_from_its_arrival(stage: Stage) -> None:
+    application, tcp = start_with_a_surplus_job(stage)
+    passage = tcp.passages[-1]
+    # The fifth round of touches comes after the timeout of 20 s.
+    application.wait_until("both jobs are touched five times", lambda: passage.sent.count(b"TOUCH") >= 10)
+    expect(stage.count("timeout_count"), 0, "the timeouts")
+    (first,) = application.names("started")
+    application.end(first)
+    application.end(application.wait_for_starts(2)[1])
+    stage.wait_for_counts(depth=0, in_flight_count=0)
+    expect([event["attempt"] for event in application.events("started")], [1, 1], "the attempts")
+
+
+def all_places_are_used_and_no_more(stage: Stage) -> None:
+    stage.create()
+    stage.publish(*numbered(30))
+    # Neither number can be divided among three gateways.
+    for concurrency, in_flight in (1, 1), (5, 6):
+        application = stage.start()
+        application.work(concurrency)
+        for ended in range(5):
+            started = application.wait_for_starts(concurrency + ended)
+            stage.wait_for_counts(in_flight_count=in_flight)
+            expect(application.names("started"), started[: concurrency + ended], "the started jobs")
+            application.end(started[ended])
+        application.wait_for_starts(concurrency + 5)
+
+
+def a_lost_connection_aborts_its_jobs(stage: Stage) -> None:
+    application, tcp = start_with_a_surplus_job(stage)
+    (first,) = application.names("started")
+    tcp.extra_credit = 0
+    tcp.passages[-1].cut()
+    application.wait_until("the job is aborted", lambda: application.names("aborted") == [first])
+    application.wait_until("it has subscribed again", lambda: b"SUB " in b"".join(it.sent for it in tcp.passages[1:]))
+    # The handler has not returned, so it keeps the only place.
+    stage.wait_for_counts(depth=2, in_flight_count=0)
+    expect(application.names("started"), [first], "the started jobs")
+    application.end(first)
+    for count in 2, 3:
+        application.end(application.wait_for_starts(count)[-1])
+    stage.wait_for_counts(depth=0, in_flight_count=0)
+    # The job that had waited was not started from its first delivery.
+    expect([event["attempt"] for event in application.events("started")], [1, 2, 2], "the attempts")
+
+
+def a_gateway_freezes_under_a_worker(stage: Stage) -> None:
+    stage.create()
+    application, tcp, _ = stage.start_behind_proxy()
+    stage.publish("job")
+    application.work(concurrency=1)
+    application.wait_for_starts(1)
+    tcp.passages[-1].is_frozen = True
+    application.wait_until("the job is aborted", lambda: application.names("aborted"))
+    application.end("job")
+    expect(application.wait_for_starts(2), ["job", "job"], "the started jobs")
+
+
+def dead_letters(stage: Stage) -> list[Any]:
+    letters = []
+    for node in stage.cluster.nodes:
+        try:
+            letters += get_json(split(node["http_address"]), f"/dead?topic={stage.topic}&channel=work")["letters"]
+        except OSError:
+            # It has none, or has stopped.
+            continue
+    return letters
+
+
+def a_handler_fails_rejects_or_asks_for_a_delay(stage: Stage) -> None:
+    stage.create("ids-")
+    application = stage.start()
+    application.work(concurrency=1)
+    application.publish("job", id="job")
+    application.wait_for_starts(1)
+    application.end("job", "failed")
+    application.wait_for_starts(2)
+    application.end("job", "later")
+    stage.wait_for_counts(deferred_count=1)
+    found = application.call("find", id="job")
+    expect([found["state"], found["attempts"]], ["deferred", 2], "the job that asked for a delay")
+    # The delay is ten minutes, so this shows its unit.
+    expect(round((found["due"] - time.time()) / 600), 1, "the delay, in ten minutes")
+
+    application.publish("hopeless")
+    application.wait_for_starts(3)
+    application.end("hopeless", "hopeless")
+    application.wait_until("there is a dead letter", lambda: dead_letters(stage))
+    starts = application.events("started")
+    expect([event["attempt"] for event in starts], [1, 2, 1], "the attempts")
+    letters = [(letter["was"], letter["detail"]) for letter in dead_letters(stage)]
+    expect(letters, [(starts[2]["id"], "no such user")], "the dead letters")
+
+
+def a_clean_stop_prints_no_error(stage: Stage) -> None:
+    application, _ = start_with_a_surplus_job(stage)
+    (first,) = application.events("started")
+    application.begin_stop()
+    # The job that has not begun is handed back while the other still runs.
+    stage.wait_for_counts(depth=1, in_flight_count=1)
+    application.end(first["name"])
+    expect(application.result(application.worker), "ok", "the worker")
+    application.exit()
+    stage.wait_for_counts(depth=1, in_flight_count=0)
+    expect(application.names("started"), [first["name"]], "the started jobs")
+    expect(application.log(), ["stopping", f"{first['id']} is done"], "the log")
+
+
+def the_time_to_shut_down_ends(stage: Stage) -> None:
+    stage.create()
+    application = stage.start()
+    stage.publish("obedient", "deaf")
+    application.work(concurrency=2, shutdown_time=0.5)
+    application.wait_for_starts(2)
+    application.begin_stop()
+    application.wait_until("both jobs are aborted", lambda: len(application.names("aborted")) == 2)
+    # An aborted job is not finished, even if its handler reports no error.
+    application.end("obedient")
+    expect(application.result(application.worker), "ok", "the worker")
+    stage.wait_for_counts(depth=2, in_flight_count=0)
+
+
+def a_gateway_stops_behind_one_address(stage: Stage) -> None:
+    log = stage.shared.folder / f"{stage.name}-cluster.log"
+    stage.cluster = PlainCluster(stage.shared.program, log, "-free-ports", "-nodes=2", "--", "-stop-wait=4m")
+    stage.callback(stage.cluster.stop)
+    stage.create()
+    application, tcp, _ = stage.start_behind_proxy()
+    stage.publish("long", "hopeless")
+    application.work(concurrency=2)
+    application.wait_for_starts(2)
+
+    stopping = stage.cluster.nodes[0]
+    os.kill(stopping["pid"], signal.SIGTERM)
+    application.wait_until("the gateway's ports are closed", lambda: not accepts(stage.cluster.tcp[0]))
+    application.end("hopeless", "hopeless")
+    application.wait_until("there is a dead letter", lambda: dead_letters(stage))
+    application.wait_until("it has a second connection", lambda: any(b"RDY" in it.sent for it in tcp.passages[1:]))
+    stage.publish("short")
+    application.wait_for_starts(3)
+    application.end("short")
+    application.end("long")
+    application.wait_until("the first connection is closed", lambda: not tcp.passages[0].is_open)
+    stage.wait_for_counts(depth=0, in_flight_count=0)
+    expect(sorted(application.names("started")), ["hopeless", "long", "short"], "the started jobs")
+    expect(application.names("aborted"), [], "the aborted jobs")
+
+
+# The slow ones come first.
+CASES = [
+    a_job_is_touched_from_its_arrival,
+    a_gateway_freezes_under_a_worker,
+    a_gateway_stops_behind_one_address,
+    all_places_are_used_and_no_more,
+    a_lost_connection_aborts_its_jobs,
+    a_handler_fails_rejects_or_asks_for_a_delay,
+    a_clean_stop_prints_no_error,
+    the_time_to_shut_down_ends,
+]
