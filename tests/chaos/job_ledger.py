@@ -79,7 +79,7 @@ class JobLedger(MailService):
         self.long_seconds = long_seconds
         self.jobs: dict[str, Job] = {}
         self.running: list[str] = []
-        # The periods in which a worker at a running gateway had a free place.
+        # The periods in which a worker had a free place.
         self.free_periods: list[tuple[float, float]] = []
         super().__init__()
 
