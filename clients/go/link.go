@@ -20,6 +20,7 @@ type delivery struct {
 type link struct {
 	*connection
 	subscription *subscription
+	openedAt     time.Time
 	// It is closed when CLS is answered, or has failed.
 	stopped chan struct{}
 

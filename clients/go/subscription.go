@@ -12,6 +12,7 @@ import (
 const (
 	checkInterval       = 100 * time.Millisecond
 	quietMax            = 2 * time.Second
+	stayMax             = 30 * time.Second
 	pauseAfterAllFailed = time.Second
 	connectionsMax      = 16
 )
@@ -21,6 +22,9 @@ const (
 // One gateway reaches the jobs of all nodes, so the newest connection has all the credit. A gateway that stops keeps a
 // connection with running jobs open, but soon sends nothing more, and does not say so. A worker with free places
 // therefore leaves a connection that has running jobs and is quiet. That connection closes when its jobs have ended.
+//
+// In a partial partition, a gateway misses the jobs of some nodes. So a worker with free places also moves on to the
+// next gateway from time to time.
 type subscription struct {
 	settings    *settings
 	subscribe   *nsq.Command
@@ -78,15 +82,20 @@ func (s *subscription) needsLink() bool {
 	if !newest.isOpen() {
 		return true
 	}
+	isFull := countJobs(s.links) >= s.concurrency
 	// A gateway that stops closes a connection without jobs by itself.
-	if len(newest.jobs) == 0 || countJobs(s.links) >= s.concurrency {
+	if isFull || len(newest.jobs) == 0 {
 		s.quietSince = time.Now()
 	}
-	return time.Since(s.quietSince) > quietMax && len(s.links) < connectionsMax
+	if isFull || len(s.links) >= connectionsMax {
+		return false
+	}
+	hasStayedLong := len(s.settings.gateways) > 1 && time.Since(newest.openedAt) > stayMax
+	return hasStayedLong || time.Since(s.quietSince) > quietMax
 }
 
 func (s *subscription) addLink(ctx context.Context, address string) error {
-	l := &link{subscription: s, jobs: map[*delivery]bool{}, stopped: make(chan struct{})}
+	l := &link{subscription: s, openedAt: time.Now(), jobs: map[*delivery]bool{}, stopped: make(chan struct{})}
 	l.connection = newConnection(s.settings, address, l)
 	if err := l.request(ctx, s.subscribe); err != nil {
 		l.close(err)

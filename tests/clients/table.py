@@ -21,7 +21,7 @@ from stage import POLICY, PlainCluster, Shared, Stage
 CASES = [*working.CASES, *publishing.CASES, *settings.CASES]
 
 # Most of them wait for timers.
-CASES_AT_ONCE = 9
+CASES_AT_ONCE = 12
 
 
 def passes(shared: Shared, language: str, case: Callable[[Stage], None]) -> bool:

@@ -85,6 +85,20 @@ def a_gateway_freezes_under_a_worker(stage: Stage) -> None:
     expect(application.wait_for_starts(2), ["job", "job"], "the started jobs")
 
 
+def the_cluster_takes_a_job_back(stage: Stage) -> None:
+    stage.create()
+    application, tcp, _ = stage.start_behind_proxy()
+    stage.publish("job")
+    application.work(concurrency=1)
+    application.wait_for_starts(1)
+    stage.tell(f"/cluster/empty?topic={stage.topic}&channel=work")
+    application.wait_until("its next touch fails, and aborts the job", lambda: application.names("aborted"))
+    application.end("job")
+    stage.publish("next")
+    expect(application.wait_for_starts(2), ["job", "next"], "the started jobs")
+    expect(len(tcp.passages), 1, "the connections")
+
+
 def dead_letters(stage: Stage) -> list[Any]:
     letters = []
     for node in stage.cluster.nodes:
@@ -175,11 +189,26 @@ def a_gateway_stops_behind_one_address(stage: Stage) -> None:
     expect(application.names("aborted"), [], "the aborted jobs")
 
 
+def a_worker_moves_on_to_the_next_gateway(stage: Stage) -> None:
+    stage.create()
+    proxies = [Proxy([address]) for address in stage.cluster.tcp[:2]]
+    application = stage.start([f"127.0.0.1:{proxy.port}" for proxy in proxies])
+    application.work(concurrency=1)
+    application.wait_until("it has used both gateways", lambda: all(proxy.passages for proxy in proxies))
+    passages = [proxy.passages[0] for proxy in proxies]
+    application.wait_until("it has left the first", lambda: not all(passage.is_open for passage in passages))
+    stage.publish("job")
+    application.wait_for_starts(1)
+    expect(application.log(), [], "the log")
+
+
 # The slow ones come first.
 CASES = [
+    a_worker_moves_on_to_the_next_gateway,
     a_job_is_touched_from_its_arrival,
     a_gateway_freezes_under_a_worker,
     a_gateway_stops_behind_one_address,
+    the_cluster_takes_a_job_back,
     all_places_are_used_and_no_more,
     a_lost_connection_aborts_its_jobs,
     a_handler_fails_rejects_or_asks_for_a_delay,

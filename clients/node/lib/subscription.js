@@ -3,6 +3,9 @@
 // One gateway reaches the jobs of all nodes, so the newest connection has all the credit. A gateway that stops keeps a
 // connection with running jobs open, but soon sends nothing more, and does not say so. A worker with free places
 // therefore leaves a connection that has running jobs and is quiet. That connection closes when its jobs have ended.
+//
+// In a partial partition, a gateway misses the jobs of some nodes. So a worker with free places also moves on to the
+// next gateway from time to time.
 const { randomInt } = require('node:crypto')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { Connection } = require('./connection')
@@ -10,6 +13,7 @@ const { Refused, textOf } = require('./errors')
 
 const CHECK_INTERVAL_MS = 100
 const QUIET_MAX_MS = 2_000
+const STAY_MAX_MS = 30_000
 const PAUSE_AFTER_ALL_FAILED_MS = 1_000
 const CONNECTIONS_MAX = 16
 
@@ -23,6 +27,7 @@ class Link {
   /** @type {Set<Delivery>} */
   jobs = new Set()
   credit = 0
+  openedAt = performance.now()
   isStopping = false
 
   /** @param {Connection} connection */
@@ -122,9 +127,13 @@ class Subscription {
   #needsLink() {
     const newest = this.#links.at(-1)
     if (!newest || newest.connection.error) return true
+    const now = performance.now()
+    const isFull = countJobs(this.#links) >= this.#queue.concurrency
     // A gateway that stops closes a connection without jobs by itself.
-    if (!newest.jobs.size || countJobs(this.#links) >= this.#queue.concurrency) this.#quietSince = performance.now()
-    return performance.now() - this.#quietSince > QUIET_MAX_MS && this.#links.length < CONNECTIONS_MAX
+    if (isFull || !newest.jobs.size) this.#quietSince = now
+    if (isFull || this.#links.length >= CONNECTIONS_MAX) return false
+    const hasStayedLong = this.#cluster.gateways.length > 1 && now - newest.openedAt > STAY_MAX_MS
+    return hasStayedLong || now - this.#quietSince > QUIET_MAX_MS
   }
 
   /** @param {import('./cluster').Gateway} gateway */

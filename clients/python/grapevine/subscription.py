@@ -3,6 +3,9 @@
 One gateway reaches the jobs of all nodes, so the newest connection has all the credit. A gateway that stops keeps a
 connection with running jobs open, but soon sends nothing more, and does not say so. A worker with free places therefore
 leaves a connection that has running jobs and is quiet. That connection closes when its jobs have ended.
+
+In a partial partition, a gateway misses the jobs of some nodes. So a worker with free places also moves on to the next
+gateway from time to time.
 """
 
 import asyncio
@@ -21,6 +24,7 @@ from .job import Job
 # All in seconds.
 CHECK_INTERVAL = 0.1
 QUIET_MAX = 2.0
+STAY_MAX = 30.0
 PAUSE_AFTER_ALL_FAILED = 1.0
 
 CONNECTIONS_MAX = 16
@@ -33,6 +37,7 @@ class Link:
         self.connection = connection
         self.jobs: set[Job] = set()
         self.credit = 0
+        self.opened_at = time.monotonic()
         self._stopping: asyncio.Task[None] | None = None
 
     @property
@@ -114,10 +119,16 @@ class Subscription:
     def _needs_link(self) -> bool:
         if not self._links or not self._links[-1].is_open:
             return True
+        newest = self._links[-1]
+        now = time.monotonic()
+        is_full = self._job_count() >= self._concurrency
         # A gateway that stops closes a connection without jobs by itself.
-        if not self._links[-1].jobs or self._job_count() >= self._concurrency:
-            self._quiet_since = time.monotonic()
-        return time.monotonic() - self._quiet_since > QUIET_MAX and len(self._links) < CONNECTIONS_MAX
+        if is_full or not newest.jobs:
+            self._quiet_since = now
+        if is_full or len(self._links) >= CONNECTIONS_MAX:
+            return False
+        has_stayed_long = len(self._cluster.gateways) > 1 and now - newest.opened_at > STAY_MAX
+        return has_stayed_long or now - self._quiet_since > QUIET_MAX
 
     async def _add_link(self) -> bool:
         gateway = self._cluster.gateways[self._next]
