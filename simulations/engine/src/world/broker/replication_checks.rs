@@ -149,6 +149,7 @@ impl World<'_> {
         });
         let is_held_up = !process.awaited_chapters(topic).is_empty()
             || host.waits_for_disk()
+            || host.leaving == Leaving::Stops
             || reports.iter().any(|report| report.is_suspended || report.damaged > 0)
             || self.now < host.keys_busy_until
             // The rule cannot tell which damage the broker has met so far.
