@@ -357,7 +357,7 @@ impl Legs {
             }
             Verdict::Leaves => {
                 let Self { topic, channel, .. } = self;
-                info!(%topic, %channel, "closing an idle consumer, because this gateway is cut off");
+                info!(%topic, %channel, "closing an idle consumer of a gateway that is cut off");
                 self.is_dismissed = true;
                 self.begin_closing();
                 self.client.wake.close();

@@ -16,6 +16,7 @@ use grapevine_admin::health::{
 use grapevine_admin::sums::NodeRow;
 use grapevine_admin::words::Clock;
 use grapevine_auth::http_auth::Visitor;
+use grapevine_broker::Now;
 use grapevine_clock::unix_seconds;
 use grapevine_clock::wall_ns;
 use grapevine_config::{Durability, settings_of};
@@ -56,14 +57,12 @@ pub(super) fn own_health(node: &Node) -> Health {
     Health::of(&heard, &Clock::default())
 }
 
-/// Takes no lock that is held across file work.
-fn report(node: &Node, selection: &Selection) -> Report {
+/// The queues of the `topics`, without the signs of trouble that ordinary work causes.
+fn queues_of(node: &Node, topics: &[Arc<Topic>], now: Now) -> Vec<Queue> {
     let registry = &node.registry;
-    let now = node.registry.clock().now();
-    let topics = registry.all_topics();
     let reconnecting = node.peer_reports.stops().reconnecting(unix_seconds());
     let mut queues = Vec::new();
-    for topic in &topics {
+    for topic in topics {
         for mut queue in topic.gauges().queues(topic.name(), now) {
             if queue.dead > 0 && !queue.dead_are_old {
                 let source = registry.existing_topic(&queue.topic);
@@ -79,6 +78,15 @@ fn report(node: &Node, selection: &Selection) -> Report {
             queues.push(queue);
         }
     }
+    queues
+}
+
+/// Takes no lock that is held across file work.
+fn report(node: &Node, selection: &Selection) -> Report {
+    let registry = &node.registry;
+    let now = node.registry.clock().now();
+    let topics = registry.all_topics();
+    let mut queues = queues_of(node, &topics, now);
     let consumed = queues.iter().filter(|queue| queue.consumers > 0).take(NAMES_MAX);
     let consumed = consumed.map(Queue::name).collect();
     let oldest_due = oldest_due(&queues);

@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use grapevine_http::{ApiError, Outcome, Presence, Query, content_length, read_body};
-use grapevine_net::{Answer, HttpError};
+use grapevine_net::{Answer, HttpClient, HttpError};
 use grapevine_protocol::PublishFailure;
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -87,6 +87,16 @@ pub(super) async fn pass_on(
     }
 }
 
+/// A publish gets a new connection. If a kept one had just ended, nobody would know whether the
+/// message is stored.
+fn client_for(gateway: &Gateway, request: &Parts, is_publish: bool) -> HttpClient {
+    let secret = secret_of(request);
+    match is_publish {
+        true => gateway.http_for(secret.as_ref()),
+        false => gateway.http_for_worker(secret.as_ref()),
+    }
+}
+
 /// Tries nodes until one takes the request. A publish stops if its result is unknown, because
 /// another attempt could duplicate a message.
 async fn at_another_node(
@@ -96,12 +106,7 @@ async fn at_another_node(
     mut refusal: ApiError,
 ) -> Outcome {
     let is_publish = matches!(request.uri.path(), "/pub" | "/mpub");
-    let secret = secret_of(request);
-    // If a kept connection has just ended, nobody knows whether the publish is stored.
-    let http = match is_publish {
-        true => gateway.http_for(secret.as_ref()),
-        false => gateway.http_for_worker(secret.as_ref()),
-    };
+    let http = client_for(gateway, request, is_publish);
     let mut target = Target::of(&request.uri)?;
     let wait = wait_of(request);
     let until = Instant::now() + wait;
