@@ -108,6 +108,8 @@ pub(crate) struct WorkerLedger {
     channels: u32,
     /// The rules that operators have set so far. A node may follow any of them.
     policies: Vec<Rules>,
+    /// When an operator set the first policy that drops messages.
+    first_drops_at: Option<u64>,
     messages: BTreeMap<u64, Published>,
     jobs: BTreeMap<(u64, u32), Job>,
     running: Vec<RunningJob>,
@@ -126,6 +128,7 @@ impl WorkerLedger {
         Self {
             channels,
             policies: vec![rules],
+            first_drops_at: None,
             messages: BTreeMap::new(),
             jobs: BTreeMap::new(),
             running: Vec::new(),
@@ -155,7 +158,10 @@ impl WorkerLedger {
         }
     }
 
-    pub(crate) fn policy_set(&mut self, rules: Rules) {
+    pub(crate) fn policy_set(&mut self, rules: Rules, now: u64) {
+        if drops(&rules) && !self.policies.iter().any(drops) {
+            self.first_drops_at = Some(now);
+        }
         self.policies.push(rules);
     }
 
@@ -424,18 +430,25 @@ impl WorkerLedger {
     /// Whether `message_ttl` or `drop_oldest` may drop a job. They spare one that was requeued, or
     /// returned from the dead letters.
     fn may_expire(&self, job: &Job) -> bool {
-        let drops = |rules: &Rules| {
-            rules.message_ttl.is_some() || rules.overflow == Some(Overflow::DropOldest)
-        };
         // Without retention, a replay ends when its messages move.
         let keeps_replays = self.policies.iter().all(|rules| rules.retention.is_some());
         let is_remembered = |(at, id): &(u64, u64)| {
-            !self.faults.may_lose(*at, *at) && (keeps_replays || !job.histories[id].began_in_replay)
+            // The failover has not waited for the node that knows of the requeue, because no policy
+            // could drop the job then.
+            let is_unknown =
+                self.first_drops_at.is_some_and(|set| self.faults.are_in_one_outage(*at, set));
+            !self.faults.may_lose(*at, *at)
+                && !is_unknown
+                && (keeps_replays || !job.histories[id].began_in_replay)
         };
         self.policies.iter().any(drops)
             && job.returned_at.is_none()
             && !job.requeues.iter().any(is_remembered)
     }
+}
+
+fn drops(rules: &Rules) -> bool {
+    rules.message_ttl.is_some() || rules.overflow == Some(Overflow::DropOldest)
 }
 
 fn early_by(ns: u64) -> String {

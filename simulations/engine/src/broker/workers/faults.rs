@@ -49,6 +49,11 @@ impl Faults {
         self.partitions.iter().chain(&self.stops_in_turn).any(|partition| partition.contains(&at))
     }
 
+    /// Whether both times lie between the first of some stops in turn and the return of all nodes.
+    pub(super) fn are_in_one_outage(&self, first: u64, second: u64) -> bool {
+        self.stops_in_turn.iter().any(|stops| stops.contains(&first) && stops.contains(&second))
+    }
+
     /// Whether the network is split at this time.
     pub(super) fn is_split(&self, at: u64) -> bool {
         self.partitions.iter().any(|partition| partition.contains(&at))
