@@ -18,6 +18,8 @@ import (
 // A gateway may search for a job for 20 s.
 const requestTime = 25 * time.Second
 
+const probeTime = 2 * time.Second
+
 // httpAPI sends the requests for which NSQ's protocol has no command. It stays with one gateway until that fails.
 type httpAPI struct {
 	settings *settings
@@ -90,12 +92,31 @@ func (h *httpAPI) post(
 	}
 }
 
-func (h *httpAPI) postOnce(ctx context.Context, target string) (httpAnswer, error) {
-	scheme := "http://"
-	if h.settings.tls != nil {
-		scheme = "https://"
+// isReady says whether a load balancer would send clients to the gateway with this HTTP address.
+func (h *httpAPI) isReady(ctx context.Context, address string) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, h.scheme()+address+"/health/ready", nil)
+	if err != nil {
+		return false
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, scheme+target, nil)
+	response, err := h.client.Do(request)
+	if err != nil {
+		return false
+	}
+	defer response.Body.Close()
+	return response.StatusCode == http.StatusOK
+}
+
+func (h *httpAPI) scheme() string {
+	if h.settings.tls != nil {
+		return "https://"
+	}
+	return "http://"
+}
+
+func (h *httpAPI) postOnce(ctx context.Context, target string) (httpAnswer, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, h.scheme()+target, nil)
 	if err != nil {
 		return httpAnswer{}, err
 	}

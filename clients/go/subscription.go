@@ -51,6 +51,7 @@ func (s *subscription) maintain(ctx context.Context) error {
 		if !s.needsLink() {
 			continue
 		}
+		next = s.firstReady(ctx, next)
 		address := gateways[next].tcp
 		next = (next + 1) % len(gateways)
 		err := s.addLink(ctx, address)
@@ -70,6 +71,23 @@ func (s *subscription) maintain(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// firstReady finds the next gateway that is ready. One that is cut off has jobs that the others have finished or
+// cancelled.
+func (s *subscription) firstReady(ctx context.Context, next int) int {
+	gateways := s.settings.gateways
+	if len(gateways) == 1 {
+		return next
+	}
+	api := newHTTPAPI(s.settings)
+	for step := range gateways {
+		if index := (next + step) % len(gateways); api.isReady(ctx, gateways[index].http) {
+			return index
+		}
+	}
+	// If none is ready, one may still have jobs, or only its HTTP port is closed.
+	return next
 }
 
 func (s *subscription) needsLink() bool {

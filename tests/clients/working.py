@@ -2,7 +2,9 @@
 
 import os
 import signal
+import threading
 import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 from application import Application, expect
@@ -192,7 +194,7 @@ def a_gateway_stops_behind_one_address(stage: Stage) -> None:
 def a_worker_moves_on_to_the_next_gateway(stage: Stage) -> None:
     stage.create()
     proxies = [Proxy([address]) for address in stage.cluster.tcp[:2]]
-    application = stage.start([f"127.0.0.1:{proxy.port}" for proxy in proxies])
+    application = stage.start([f"127.0.0.1:{proxy.port}:{stage.cluster.http[0][1]}" for proxy in proxies])
     application.work(concurrency=1)
     application.wait_until("it has used both gateways", lambda: all(proxy.passages for proxy in proxies))
     passages = [proxy.passages[0] for proxy in proxies]
@@ -202,12 +204,43 @@ def a_worker_moves_on_to_the_next_gateway(stage: Stage) -> None:
     expect(application.log(), [], "the log")
 
 
+def serve_probe(stage: Stage, status: int) -> int:
+    """Returns the port of a probe that always answers with this status."""
+
+    class Probe(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(status)
+            self.end_headers()
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    server = stage.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Probe))
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    stage.callback(server.shutdown)
+    return server.server_port
+
+
+def a_worker_avoids_a_gateway_that_is_not_ready(stage: Stage) -> None:
+    stage.create()
+    stage.publish("job")
+    ready = Proxy(stage.cluster.tcp[:1])
+    cut_off = Proxy(stage.cluster.tcp[1:2])
+    statuses = [(ready, 200), (cut_off, 503)]
+    application = stage.start([f"127.0.0.1:{proxy.port}:{serve_probe(stage, status)}" for proxy, status in statuses])
+    # With a running job and a free place, it soon opens a second connection.
+    application.work(concurrency=2)
+    application.wait_until("it has connected twice", lambda: len(ready.passages + cut_off.passages) >= 2)
+    expect(len(cut_off.passages), 0, "the connections to the gateway that is not ready")
+
+
 # The slow ones come first.
 CASES = [
     a_worker_moves_on_to_the_next_gateway,
     a_job_is_touched_from_its_arrival,
     a_gateway_freezes_under_a_worker,
     a_gateway_stops_behind_one_address,
+    a_worker_avoids_a_gateway_that_is_not_ready,
     the_cluster_takes_a_job_back,
     all_places_are_used_and_no_more,
     a_lost_connection_aborts_its_jobs,

@@ -8,6 +8,7 @@ const { Refused, Unavailable, textOf } = require('./errors')
 
 // A gateway may search for a job for 20 s.
 const REQUEST_MS = 25_000
+const PROBE_MS = 2_000
 
 class Answer {
   /** @param {number} status @param {string} body */
@@ -68,6 +69,21 @@ class HttpApi {
       log(failure)
       await sleep(RETRY_PAUSE_MS)
     }
+  }
+
+  /**
+   * Whether a load balancer would send clients to this gateway.
+   * @param {import('./cluster').Gateway} gateway
+   * @returns {Promise<boolean>}
+   */
+  isReady({ host, httpPort }) {
+    const { tls } = this.#cluster
+    const signal = AbortSignal.timeout(PROBE_MS)
+    const options = { host, port: httpPort, path: '/health/ready', ...tls, agent: false, signal }
+    return new Promise((resolve) => {
+      const probe = (tls ? https : http).get(options, (response) => resolve(response.resume().statusCode === 200))
+      probe.on('error', () => resolve(false))
+    })
   }
 
   /**

@@ -10,6 +10,7 @@ const { randomInt } = require('node:crypto')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { Connection } = require('./connection')
 const { Refused, textOf } = require('./errors')
+const { HttpApi } = require('./http-api')
 
 const CHECK_INTERVAL_MS = 100
 const QUIET_MAX_MS = 2_000
@@ -98,6 +99,8 @@ class Subscription {
     let failures = 0
     for (; !this.#isStopping; await sleep(CHECK_INTERVAL_MS)) {
       if (!this.#needsLink()) continue
+      next = await this.#firstReady(next)
+      if (this.#isStopping) return
       const gateway = gateways[next]
       next = (next + 1) % gateways.length
       try {
@@ -122,6 +125,22 @@ class Subscription {
 
   async close() {
     await Promise.all([...this.#closing, ...this.#links.map((link) => link.close())])
+  }
+
+  /**
+   * The next gateway that is ready. One that is cut off has jobs that the others have finished or cancelled.
+   * @param {number} next
+   */
+  async #firstReady(next) {
+    const { gateways } = this.#cluster
+    if (gateways.length === 1) return next
+    const api = new HttpApi(this.#cluster)
+    for (let step = 0; step < gateways.length && !this.#isStopping; step++) {
+      const index = (next + step) % gateways.length
+      if (await api.isReady(gateways[index])) return index
+    }
+    // If none is ready, one may still have jobs, or only its HTTP port is closed.
+    return next
   }
 
   #needsLink() {

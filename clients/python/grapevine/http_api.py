@@ -17,6 +17,7 @@ from .errors import Refused, Unavailable
 
 # A gateway may search for a job for 20 s.
 REQUEST_TIME = 25.0
+PROBE_TIME = 2.0
 
 
 @dataclass
@@ -61,9 +62,9 @@ class HttpApi:
                 answer = await self._post_once(gateway, request)
                 if answer.status < 500:
                     return answer
-                failure = f"{gateway}: {answer}"
+                failure = f"{gateway.address(gateway.http_port)}: {answer}"
             except (OSError, HTTPClientError, ValueError) as error:
-                failure = f"{gateway}: {error}"
+                failure = f"{gateway.address(gateway.http_port)}: {error}"
             request.is_in_doubt = request.was_sent
             self._current = (index + 1) % len(self._cluster.gateways)
             if time.monotonic() > deadline:
@@ -71,18 +72,35 @@ class HttpApi:
             log.warning("%s", failure)
             await asyncio.sleep(RETRY_PAUSE)
 
+    async def is_ready(self, gateway: Gateway) -> bool:
+        """Whether a load balancer would send clients to this gateway."""
+        with closing(SimpleAsyncHTTPClient(force_instance=True)) as client:
+            try:
+                await client.fetch(
+                    self._url(gateway, "/health/ready"),
+                    ssl_options=self._cluster.tls,
+                    request_timeout=PROBE_TIME,
+                    follow_redirects=False,
+                )
+            except (OSError, HTTPClientError):
+                return False
+        return True
+
+    def _url(self, gateway: Gateway, target: str) -> str:
+        scheme = "https" if self._cluster.tls else "http"
+        return f"{scheme}://{gateway.address(gateway.http_port)}{target}"
+
     async def _post_once(self, gateway: Gateway, request: Request) -> Answer:
         async def note_connection(_write: object) -> None:
             request.was_sent = True
 
-        scheme = "https" if self._cluster.tls else "http"
         headers = {"Content-Length": "0"}
         if self._cluster.secret:
             headers["Authorization"] = f"Bearer {self._cluster.secret}"
         # The shared client sends only ten requests at a time, so the application's own could hold this one up.
         with closing(SimpleAsyncHTTPClient(force_instance=True)) as client:
             response = await client.fetch(
-                f"{scheme}://{gateway.address(gateway.http_port)}{request.target}",
+                self._url(gateway, request.target),
                 method="POST",
                 headers=headers,
                 body_producer=note_connection,

@@ -16,9 +16,10 @@ from contextlib import suppress
 
 import nsq  # type: ignore[import-untyped]
 
-from .cluster import Cluster, log
+from .cluster import Cluster, Gateway, log
 from .connection import Connection
 from .errors import Refused
+from .http_api import HttpApi
 from .job import Job
 
 # All in seconds.
@@ -130,9 +131,22 @@ class Subscription:
         has_stayed_long = len(self._cluster.gateways) > 1 and now - newest.opened_at > STAY_MAX
         return has_stayed_long or now - self._quiet_since > QUIET_MAX
 
+    async def _choose_gateway(self) -> Gateway:
+        """The next one that is ready. One that is cut off has jobs that the others have finished or cancelled."""
+        gateways = self._cluster.gateways
+        turns = [(self._next + step) % len(gateways) for step in range(len(gateways))]
+        # If none is ready, one may still have jobs, or only its HTTP port is closed.
+        chosen = turns[0]
+        if len(gateways) > 1:
+            for index in turns:
+                if await HttpApi(self._cluster).is_ready(gateways[index]):
+                    chosen = index
+                    break
+        self._next = (chosen + 1) % len(gateways)
+        return gateways[chosen]
+
     async def _add_link(self) -> bool:
-        gateway = self._cluster.gateways[self._next]
-        self._next = (self._next + 1) % len(self._cluster.gateways)
+        gateway = await self._choose_gateway()
         connection = Connection(self._cluster, gateway)
         try:
             await connection.request(self._subscribe)
