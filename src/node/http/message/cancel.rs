@@ -112,7 +112,9 @@ impl JobRequest {
     fn may_be_out_of_reach(&self) -> bool {
         let registry = &self.node.registry;
         let members = registry.cluster().handle().members().into_iter();
-        let down = members.filter(|it| it.state == MemberState::Down).map(|it| it.node);
+        // A node that is still starting has no ports, and so was not asked.
+        let down = members.filter(|it| it.state == MemberState::Down || !it.stores_messages());
+        let down = down.map(|it| it.node);
         let absent = registry.replication().absent_nodes(registry.clock().moment());
         let mut away = BTreeSet::from_iter(down.chain(absent.iter().map(|it| it.node)));
         // Other nodes have all jobs of such a node.

@@ -54,7 +54,9 @@ pub(super) fn other_nodes(node: &Node) -> BTreeMap<NodeId, String> {
     let (own, _) = node.registry.replication().identity();
     let members = node.registry.cluster().handle().members().into_iter();
     let others = members.filter(|it| it.node != own && it.state != MemberState::Down);
-    others.filter_map(|it| Some((it.node, Peer::of(&it.record?.producer).http))).collect()
+    let addresses = others.filter_map(|it| Some((it.node, Peer::of(&it.record?.producer).http)));
+    // A node that starts is a member before it announces its ports.
+    addresses.filter(|(_, address)| !address.is_empty()).collect()
 }
 
 /// Sends the request `target` to one node.
