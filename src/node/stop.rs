@@ -33,7 +33,8 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
     let drain_on_stop = signal.map(|_| node.options.drain_on_stop).unwrap_or_default();
     let mut stop = Stop::begin(registry.clock().moment(), drain_on_stop, node.drain.is_complete())
         .with_stop_wait(node.options.stop_wait);
-    let mut announcer = Announcer::new(&node.peer_reports, node.name());
+    let at_gateway = node.gateway.directory().watched_topics();
+    let mut announcer = Announcer::new(&node.peer_reports, node.name(), &at_gateway);
     if stop.drains() {
         node.drain.begin_for_stop(drain_on_stop);
     }

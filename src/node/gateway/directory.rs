@@ -138,6 +138,11 @@ impl Directory {
         receiver
     }
 
+    /// The topics that have consumers at this gateway.
+    pub(crate) fn watched_topics(&self) -> Vec<TopicName> {
+        self.watched.lock().keys().cloned().collect()
+    }
+
     /// Returns when the last receiver is gone, and no new one can come.
     async fn unwatched(&self, topic: &TopicName, sender: &watch::Sender<Option<Vec<String>>>) {
         loop {

@@ -61,6 +61,7 @@ pub(super) fn own_health(node: &Node) -> Health {
 fn queues_of(node: &Node, topics: &[Arc<Topic>], now: Now) -> Vec<Queue> {
     let registry = &node.registry;
     let reconnecting = node.peer_reports.stops().reconnecting(unix_seconds());
+    let held = node.peer_reports.stops().held_by_stops(node.options.stop_wait, unix_seconds());
     let mut queues = Vec::new();
     for topic in topics {
         for mut queue in topic.gauges().queues(topic.name(), now) {
@@ -72,7 +73,7 @@ fn queues_of(node: &Node, topics: &[Arc<Topic>], now: Now) -> Vec<Queue> {
             homes::excuse_consumers(&mut queue, topic.home_role(), registry.is_draining());
             // A node that stops sends its consumers away, and its messages wait for its return.
             let is_restarting = queue.consumers == 0 && reconnecting.covers(|| queue.name());
-            if is_restarting || node.gateway.is_stopping() {
+            if is_restarting || node.gateway.is_stopping() || held.covers(|| queue.name()) {
                 queue.lag = 0;
             }
             queues.push(queue);

@@ -3,6 +3,7 @@
 //! Gossip drops a node that stops cleanly. So the node announces each stage of its stop, on the
 //! same streams as its backlog.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use grapevine_admin::health::StopStage;
 use grapevine_clock::unix_seconds;
 use grapevine_gossip::peer_stream;
 use grapevine_net::task::{self, Tasks};
+use grapevine_protocol::TopicName;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, error, warn};
@@ -65,14 +67,21 @@ pub(crate) struct Announcer {
 }
 
 impl Announcer {
-    /// Call it when the stop begins, while the consumers are still there.
-    pub(crate) fn new(reports: &Arc<PeerReports>, name: String) -> Self {
+    /// Call it when the stop begins, while the consumers are still there. `at_gateway`: the topics
+    /// that have consumers at the node's gateway.
+    pub(crate) fn new(reports: &Arc<PeerReports>, name: String, at_gateway: &[TopicName]) -> Self {
         let registry = &reports.registry;
         let topics = registry.all_topics();
         let consumed = topics.iter().flat_map(|topic| {
             let channels = topic.gauges().consumed_channels().into_iter();
             channels.map(move |channel| format!("{}/{channel}", topic.name()))
         });
+        // The consumers of a topic with a home count only at that node.
+        let elsewhere = at_gateway.iter().flat_map(|topic| {
+            let channels = registry.cluster().view().channels(topic).into_iter();
+            channels.map(move |channel| format!("{topic}/{channel}"))
+        });
+        let consumed = BTreeSet::from_iter(consumed.chain(elsewhere)).into_iter();
         let notice = StopNotice {
             name,
             version: grapevine_protocol::VERSION.to_owned(),

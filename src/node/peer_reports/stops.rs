@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use grapevine_admin::health::{RESTART_SECONDS_MAX, Stop, StopStage};
 use grapevine_clock::unix_seconds;
@@ -35,6 +36,9 @@ const KEPT_SECONDS: u64 = 7 * 24 * 3_600;
 /// Seconds that consumers may take to find their messages after a stop or a return. Stock clients
 /// ask their lookups once a minute, with some jitter.
 const RECONNECT_SECONDS_MAX: u64 = 80;
+
+/// Seconds after which the rates of a channel no longer show that its workers were without jobs.
+const CATCH_UP_SECONDS: u64 = 15;
 
 /// Seconds that a node takes to join, and until it gets replicas.
 pub(crate) const JOIN_SECONDS_MAX: u64 = 3;
@@ -300,9 +304,24 @@ impl Stops {
     }
 
     pub(crate) fn reconnecting(&self, now: u64) -> Reconnecting {
+        self.channels_of(|it| it.seconds(now) < RECONNECT_SECONDS_MAX)
+    }
+
+    /// The channels whose workers may be without new jobs, because their gateway waits for their
+    /// running ones. All nodes are expected to have the same `stop_wait`.
+    pub(crate) fn held_by_stops(&self, stop_wait: Duration, now: u64) -> Reconnecting {
+        self.channels_of(|it| match it.notice.stage {
+            _ if stop_wait.is_zero() => false,
+            StopStage::Draining => false,
+            // A node that is killed stays in this stage.
+            StopStage::Closing => it.seconds(now) < stop_wait.as_secs() + CATCH_UP_SECONDS,
+            StopStage::Ended | StopStage::Settled => it.seconds(now) < CATCH_UP_SECONDS,
+        })
+    }
+
+    fn channels_of(&self, is_selected: impl Fn(&Entry) -> bool) -> Reconnecting {
         let mut all = Reconnecting::default();
-        for entry in self.table.lock().values().filter(|it| it.seconds(now) < RECONNECT_SECONDS_MAX)
-        {
+        for entry in self.table.lock().values().filter(|it| is_selected(it)) {
             all.is_incomplete |= entry.notice.consumed.len() >= CONSUMED_MAX;
             all.names.extend(entry.notice.consumed.iter().cloned());
         }

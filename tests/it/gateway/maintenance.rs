@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use super::{cluster, consumer, program_with, subscribed, taken};
 use crate::replication::replicas::wait_for_replicas;
-use crate::support::{Cluster, Frame, Nsqd, RawClient, assert_says, eventually, set_policy};
+use crate::support::{Cluster, Frame, Nsqd, RawClient, assert_says, eventually, set_policy, tool};
 
 /// Three nodes, of which the first has a job. No job times out within a test.
 fn with_job(flags: &[&str]) -> Cluster {
@@ -106,6 +106,21 @@ fn a_worker_whose_older_job_still_runs_gets_new_ones_from_a_gateway_that_stops()
     worker.command(&format!("FIN {id}"), None);
     assert!(cluster.nodes[0].wait().success());
     wait_until_finished(&cluster.nodes[1..]);
+}
+
+#[test]
+fn jobs_that_wait_for_the_worker_of_a_stopping_gateway_raise_no_alarm() {
+    let cluster = with_job(&["-stop-wait=1h"]);
+    let (mut worker, _) = stop_with_running_job(&cluster);
+    worker.command("RDY 0", None);
+    let node = &cluster.nodes[1];
+    eventually("a backlog has grown for a while", || {
+        node.post_ok("/pub?topic=t", b"waits");
+        let report = node.get("/health/report?topic=t&channel=c").json();
+        report["queues"].as_array().unwrap().iter().any(|it| it["oldest"].as_u64() > Some(6))
+    });
+    let (_, said) = tool(node, "status");
+    assert!(said.contains("stopping") && !said.contains("t/c:"), "{said}");
 }
 
 #[test]
