@@ -97,8 +97,9 @@ impl<'a> DeadLetters<'a> {
         })
     }
 
-    /// Saves which messages are finished, and sends that to the replicas. So a crash does not bring
-    /// back a message that has just become a dead letter.
+    /// Saves which messages are finished, and sends that to the replicas. So a restart does not
+    /// bring back a message that has just become a dead letter. A failover in the next moment may,
+    /// because this waits for no answer of a replica.
     ///
     /// # Errors
     ///

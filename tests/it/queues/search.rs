@@ -40,10 +40,15 @@ fn a_cancelled_job_does_not_come_back_with_a_failover() {
     let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2"]);
     let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
     first.create_channel("t", "c");
-    eventually("there is a replica", || first.post("/pub?topic=t", b"x").status == 200);
+    eventually("there is a replica", || first.post("/pub?topic=other", b"x").status == 200);
     first.post_ok("/mpub?topic=t&defer=3000000", b"cancelled\nwanted");
     let id = id_of(first, "cancelled").unwrap();
     first.post_ok(&format!("/dead/make?topic=t&channel=c&id={id}&reason=why"), b"");
+    // The answer does not wait for the replica, as that to a FIN does not.
+    eventually("the replica knows", || {
+        let replicas = second.get("/replicas?topic=t").json();
+        replicas["chapters"].as_array().unwrap().iter().any(|it| it["finished"] == 1)
+    });
     first.kill();
     eventually("the failover", || id_of(second, "wanted").is_some() && letters(second).len() == 1);
     assert_eq!(id_of(second, "cancelled"), None);
