@@ -95,7 +95,8 @@ impl Replicator {
                 .map(|WireAttempt { seq, attempts, due }| (seq, Attempt { attempts, due })),
         );
         match (replica.role(), replica.handed_over_by()) {
-            (Role::Secondary, _) if replica.term().primary == from => {}
+            // A successor may have sent its older table before it learned of the handover.
+            (Role::Secondary, _) if replica.term().primary == from && !replica.owes_attempts() => {}
             // A third node may report the handover before the primary's last frames have arrived.
             (Role::Candidate, Some(last_primary)) if last_primary == from => {}
             // These come from other replicas, which may have been away for longer than this one.

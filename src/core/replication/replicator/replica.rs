@@ -76,6 +76,8 @@ pub(crate) struct Replica {
     progress_file: ProgressFile,
     /// The last term to whose primary this replica has sent them.
     offered_in: Option<Term>,
+    /// The last term that this replica has begun for another node, by a handover.
+    owed_in: Option<Term>,
 
     /// The end of the log, and its end after the writes in progress.
     end: Position,
@@ -144,6 +146,7 @@ impl Replica {
             prior_attempts: BTreeMap::new(),
             progress_file: ProgressFile::default(),
             offered_in: None,
+            owed_in: None,
             end,
             next: end,
             written_at: now,

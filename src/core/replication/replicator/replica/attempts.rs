@@ -69,6 +69,16 @@ impl Replica {
         is_due
     }
 
+    /// Notes that the present term has begun with a handover by this replica.
+    pub(crate) const fn note_attempts_owed(&mut self) {
+        self.owed_in = Some(self.term());
+    }
+
+    /// Whether the primary has yet to ask for these attempts, which it will take for the newest.
+    pub(crate) fn owes_attempts(&self) -> bool {
+        self.owed_in == Some(self.term()) && self.offered_in != self.owed_in
+    }
+
     pub(crate) const fn progress_file(&self) -> &ProgressFile {
         &self.progress_file
     }
