@@ -8,6 +8,8 @@ use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Attempt, Position, PriorAttempts, Ranges, Reader, Span};
 
+use super::receive::{FrameSender, Status};
+use super::replica::FinishedMark;
 use super::replicate::RateLimiter;
 use crate::frame::{Frame, Payload, StatusKind, Updates, WireAttempt};
 use crate::{
@@ -451,15 +453,39 @@ fn a_cancellation_is_not_confirmed_after_a_handover_to_the_node_that_has_taken_o
 }
 
 #[test]
-fn a_late_answer_of_a_third_node_does_not_undo_an_attempt_at_a_handover() {
-    let mut pair = Pair::with_records(3);
-    let (channel, failed) = pair.fail_job();
-    pair.writer.hand_over_to(NOW, &pair.chapter, REPLICA, "the test says so");
-    let older = failed.keys().map(|&seq| WireAttempt { seq, attempts: 0, due: 0 }).collect();
-    pair.writer.receive_attempts(NodeId(3), &pair.chapter, &channel, older).unwrap();
+fn a_late_answer_does_not_undo_an_attempt_at_a_handover() {
+    for from in [NodeId(3), REPLICA] {
+        let mut pair = Pair::with_records(3);
+        let (channel, failed) = pair.fail_job();
+        pair.writer.hand_over_to(NOW, &pair.chapter, REPLICA, "the test says so");
+        let older = failed.keys().map(|&seq| WireAttempt { seq, attempts: 0, due: 0 }).collect();
+        pair.writer.receive_attempts(from, &pair.chapter, &channel, older).unwrap();
 
-    // The new primary is going to take this table for the newest one.
-    assert_eq!(pair.writer.replicas[&pair.chapter].prior_attempts().get(&channel), Some(&failed));
+        // The new primary is going to take this table for the newest one.
+        let attempts = pair.writer.replicas[&pair.chapter].prior_attempts();
+        assert_eq!(attempts.get(&channel), Some(&failed), "from {from}");
+    }
+}
+
+#[test]
+fn a_chapter_ends_although_retention_began_after_a_longer_replica_had_freed_its_files() {
+    let mut pair = Pair::with_records(3);
+    let chapter = pair.chapter.clone();
+    let finished = |reader, end| ChapterState {
+        channels: [(reader, Ranges::below(end))].into(),
+        ..ChapterState::default()
+    };
+    let channel = Reader::of(&ChannelName::new("c").unwrap());
+    pair.replica.apply_updates(NOW, &chapter, &finished(channel, 3), None);
+    pair.replica.save(&chapter, true);
+    pair.writes_of_replica();
+
+    // The primary has only the first record, so its retention cannot let the others expire.
+    let status = Status { kind: StatusKind::Ask, end: cursor(1), finished: FinishedMark::Below(1) };
+    let updates = Updates { state: finished(Reader::Retention, 1), is_whole: false };
+    let sender = FrameSender { from: WRITER, seen: 0 };
+    pair.replica.receive_status(NOW, sender, &chapter, Some(updates), status);
+    assert!(pair.replica.is_finished(&chapter));
 }
 
 #[test]

@@ -447,7 +447,7 @@ impl Replicator {
         self.sync_if_finished(now, chapter);
     }
 
-    fn receive_status(
+    pub(super) fn receive_status(
         &mut self,
         now: Moment,
         sender: FrameSender,
@@ -484,6 +484,7 @@ impl Replicator {
         // A new term may have led to its removal.
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         replica.note_status(now, sender, status);
+        self.expire_freed_records(now, chapter, from, status);
         self.sync_if_finished(now, chapter);
         match kind {
             StatusKind::Ask => {

@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{Moment, TopicName};
+use grapevine_storage::{Ranges, Reader};
 
 use super::Replicator;
 use super::capacities::{As, stored_bytes};
-use super::replica::Replica;
+use super::receive::Status;
+use super::replica::{FinishedMark, Replica};
 use crate::capacity::Space;
-use crate::chapter::Chapter;
+use crate::chapter::{Chapter, ChapterState};
 use crate::events::Leaving;
 
 impl Replicator {
@@ -56,6 +58,29 @@ impl Replicator {
             self.begin_failback(now, chapter);
         } else if self.is_own_retained_elsewhere(chapter, replica) && !knows_end(replica) {
             self.replicas[chapter].ask_soon(now);
+        }
+    }
+
+    /// Ends the retention of records that the primary lacks, and that this replica had freed before
+    /// retention began. No primary would ever get them and let them expire, so this replica would
+    /// stay for good, and a drain of the primary would wait for it.
+    pub(super) fn expire_freed_records(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        from: NodeId,
+        status: Status,
+    ) {
+        let replica = &self.replicas[chapter];
+        let is_finished_at_primary =
+            replica.term().primary == from && status.finished != FinishedMark::NotReported;
+        let end = replica.end().seq;
+        let is_freed = replica.state_file().freed() >= end;
+        if is_finished_at_primary && is_freed && replica.is_only_retained() {
+            let expired = Ranges::from_iter([(status.end.seq.min(end), end)]);
+            let channels = [(Reader::Retention, expired)].into();
+            let updates = ChapterState { channels, ..ChapterState::default() };
+            self.apply_updates(now, chapter, &updates, None);
         }
     }
 
