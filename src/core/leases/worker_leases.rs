@@ -21,6 +21,11 @@ impl WorkerLeases {
         self.0.is_empty()
     }
 
+    /// The lease for the message with this id.
+    pub fn get(&self, id: u64) -> Option<&JobLease> {
+        self.0.get(&id)
+    }
+
     /// Adds a lease.
     pub fn insert(&mut self, lease: JobLease) {
         self.0.insert(lease.id(), lease);

@@ -153,6 +153,15 @@ impl Channel {
         self.pending.in_flight().get(id).is_some()
     }
 
+    /// Whether another job with this id runs with a lease: one that is held here, or one of this
+    /// consumer. The worker's answer to either job could end the other.
+    fn has_lease_of_other_job(&self, pending: &PendingMessage, consumer: &Consumer) -> bool {
+        let is_held =
+            self.pending.held(pending.id).is_some_and(|held| held.timestamp != pending.timestamp);
+        let lease = self.consumers.lease(consumer.id(), pending.id);
+        is_held || lease.is_some_and(|lease| !lease.is_for(pending.id, pending.timestamp))
+    }
+
     /// Rule K6: an id is in flight once, since answers name a message by its id alone.
     #[cold]
     fn defer_duplicate_id(&mut self, pending: PendingMessage, now: Now) {
@@ -529,7 +538,9 @@ impl Filling<'_> {
         body: &[u8],
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
-        if self.may_have_duplicate_ids && channel.is_in_flight(pending.id) {
+        let is_id_in_use = self.may_have_duplicate_ids && channel.is_in_flight(pending.id)
+            || channel.has_lease_of_other_job(&pending, self.consumer);
+        if is_id_in_use {
             self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
             return channel.defer_duplicate_id(pending, self.now);
         }

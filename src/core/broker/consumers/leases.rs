@@ -67,6 +67,11 @@ impl Consumers {
         self.leases.iter().map(|(&id, leases)| (id, leases.len() as u64))
     }
 
+    /// The lease that a consumer has for the message with this id.
+    pub(crate) fn lease(&self, consumer: ConsumerId, id: u64) -> Option<&JobLease> {
+        self.leases.get(&consumer)?.get(id)
+    }
+
     pub(crate) fn leases_of(&self, id: ConsumerId) -> u64 {
         self.leases.get(&id).map_or(0, |leases| leases.len() as u64)
     }

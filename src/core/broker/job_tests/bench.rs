@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use grapevine_storage::MemoryDisk;
+use grapevine_storage::{Batch, MemoryDisk};
 
 use crate::edge_tests::{NOW, Woken, channel, consumer, later, publish, recover, topic_named};
 use crate::{
@@ -120,6 +120,15 @@ impl Bench {
         let bodies = Vec::from_iter(bodies.iter().map(String::as_str));
         publish(&mut self.topic, &self.ids, &bodies, deliver_at);
         self.with(|_, _, _| ());
+    }
+
+    /// Publishes as another node with the same id bits would, in the first millisecond.
+    pub(super) fn publish_with_first_id(&mut self, body: &str) {
+        let mut batch = Batch::new();
+        batch.push(body.as_bytes(), 0);
+        let now = Now { wall: NOW.wall + 1, ..NOW };
+        self.with(|topic, _, wakes| topic.publish(&mut batch, &IdSource::new(1, 0), now, wakes))
+            .unwrap();
     }
 
     pub(super) fn connect(&mut self, worker: u64, rdy: u64) {

@@ -71,6 +71,22 @@ fn the_lease_of_another_node_with_the_same_id_finishes_no_job() {
 }
 
 #[test]
+fn another_job_with_the_id_of_a_lease_waits_because_an_answer_could_mean_either() {
+    let mut bench = working(Rules::default(), 2, 1);
+    let job = bench.job();
+    bench.with(|topic, now, wakes| topic.lease_in_flight(Moving::All, now, wakes));
+    bench.publish_with_first_id("other");
+    bench.pass(10 * SECOND);
+    assert!(bench.jobs().is_empty());
+
+    bench.finish(&job);
+    apply_reports(&mut bench);
+    bench.pass(2 * SECOND);
+    let other = bench.job();
+    assert_eq!((other.id, other.body.as_str()), (job.id, "other"));
+}
+
+#[test]
 fn a_requeue_of_the_last_attempt_makes_a_dead_letter() {
     let (mut bench, job) = leased(attempts(1));
     bench.requeue(&job, SECOND);
