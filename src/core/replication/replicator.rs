@@ -402,7 +402,10 @@ impl Replicator {
         self.liveness.stream_opened(now, node, epoch);
         self.absences.end(node);
         self.rebuilds.note_running(node);
-        self.remaining.note_reached(node, epoch);
+        // By now the remaining nodes may be those of the next start, which must still wait.
+        if self.leaving != Leaving::Stops {
+            self.remaining.note_reached(node, epoch);
+        }
         self.note_running(node, epoch);
 
         self.announce_revision(node);

@@ -93,7 +93,7 @@ mod tests {
 
     use super::*;
     use crate::replicator::replica::Replica;
-    use crate::{ChapterState, Config, Input, Role, Term};
+    use crate::{ChapterState, Config, Input, Leaving, Role, Term};
 
     const ME: NodeId = NodeId(1);
     const PRIMARY: NodeId = NodeId(2);
@@ -150,6 +150,17 @@ mod tests {
         let found = Chapter { number: 2, ..chapter };
         core.replicas.insert(found.clone(), Replica::found(Moment(0), state, Position::default()));
         assert!(!core.awaits_remaining_node(&found), "its own file would have had a handover");
+    }
+
+    #[test]
+    fn a_stream_that_opens_anew_at_the_end_of_a_stop_does_not_end_the_next_wait() {
+        let mut core = Replicator::new(ME, 1, Config::default());
+        core.handle(Moment(0), Input::StreamOpened { node: PRIMARY, epoch: 1 });
+        core.handle(Moment(0), Input::Leaving(Leaving::Stops));
+        core.note_remaining_nodes();
+        core.handle(Moment(0), Input::StreamLost(PRIMARY));
+        core.handle(Moment(0), Input::StreamOpened { node: PRIMARY, epoch: 1 });
+        assert_eq!(Vec::from_iter(core.remaining_nodes()), [(PRIMARY, 1)]);
     }
 
     #[test]
