@@ -102,12 +102,12 @@ impl WorkerLedger {
             && !self.requests.may_replay(channel, *published, published.sent_at)
     }
 
-    /// Adds the delayed publishes that a seek may have put a channel before, each with these
-    /// `bytes`. They count as waiting until the channel has read them.
+    /// Adds the delayed publishes that may have lain ahead of a channel after a seek, each with
+    /// these `bytes`. They count as waiting until the channel has read them.
     fn with_delayed(&self, size: Size, channel: u32, bytes: u64) -> Size {
         let delayed = self.messages.values().filter(|it| it.delay > Duration::ZERO);
         delayed
-            .filter(|it| self.requests.may_replay(channel, **it, it.sent_at))
+            .filter(|it| self.requests.may_seek(channel, it.sent_at))
             .fold(size, |size, _| size.with(bytes + KEYS_BYTES_MAX))
     }
 

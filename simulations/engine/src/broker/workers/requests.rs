@@ -36,6 +36,13 @@ struct Made {
     has_absent_nodes: bool,
 }
 
+impl Made {
+    /// The ns in which a replay reaches all chapters.
+    fn time_to_spread(&self) -> u64 {
+        nanos(if self.has_absent_nodes { LATE_REPLAY_TIME } else { REPLAY_TIME })
+    }
+}
+
 /// Such requests, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Requests(Vec<Made>);
@@ -91,6 +98,12 @@ impl Requests {
         })
     }
 
+    /// Whether a seek has come after `since`, or may have reached a node only then.
+    pub(super) fn may_seek(&self, channel: u32, since: u64) -> bool {
+        let is_seek = |made: &&Made| matches!(made.effect, Effect::Replay { .. });
+        self.of(channel).filter(is_seek).any(|made| since < made.at + made.time_to_spread())
+    }
+
     /// Whether a replay may have begun a job anew after `since`.
     pub(super) fn may_replay(&self, channel: u32, job: Published, since: u64) -> bool {
         self.count_replays(channel, job, since) > 0
@@ -104,8 +117,7 @@ impl Requests {
                 // rest as they arrive, however old they are.
                 let is_covered = from < job.last_stored_at.saturating_add(SKEW_NS_MAX)
                     || job.reached_primary_at.is_some_and(|at| made.at <= at);
-                let time = if made.has_absent_nodes { LATE_REPLAY_TIME } else { REPLAY_TIME };
-                is_covered && since < made.at + nanos(time)
+                is_covered && since < made.at + made.time_to_spread()
             }
             Effect::Drop | Effect::Pause { .. } => false,
         });

@@ -129,11 +129,13 @@ impl WorkerLedger {
     }
 
     /// W8: checks a channel with a worker at `node` that has been idle for [`READY_WAIT_MAX`].
+    /// `deferred_id` gives the id of a message, if a node has deferred it.
     pub(crate) fn has_no_ready_job(
         &self,
         node: usize,
         channel: u32,
         now: u64,
+        deferred_id: impl Fn(u64) -> Option<u64>,
     ) -> Result<(), Violation> {
         let since = now.saturating_sub(nanos(READY_WAIT_MAX));
         let is_long = |job: &&RunningJob| job.began_at < since && job.is_in_time(now);
@@ -152,10 +154,13 @@ impl WorkerLedger {
             let is_ready = published.last_stored_at.saturating_add(nanos(published.delay)) < since;
             // A job that was sent to a frozen gateway may have timed out there, and now back off.
             let pulled_at = self.pulled.get(&(number, channel));
+            // A job waits while another one with its id runs.
+            let is_of_other = |id| self.numbers.get(&id).is_some_and(|first| *first != number);
             if is_ready
                 && !pulled_at.is_some_and(|at| self.faults.touch(*at))
                 && !self.jobs.contains_key(&(number, channel))
                 && !self.may_be_dropped_on_request(number, channel)
+                && !deferred_id(number).is_some_and(is_of_other)
             {
                 let what =
                     format!("channel=c{channel} message={number} running={}", long.message.number);

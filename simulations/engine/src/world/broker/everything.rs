@@ -119,7 +119,8 @@ impl World<'_> {
         for (consumer, session) in b.gateways.sessions() {
             if session.idle_time(self.broker_now(session.gateway()).mono) > READY_WAIT_MAX {
                 let channel = b.clients.consumers[consumer as usize].channel;
-                workers.has_no_ready_job(session.gateway(), channel, self.now)?;
+                let deferred_id = |number| self.deferred_id(b, channel, number);
+                workers.has_no_ready_job(session.gateway(), channel, self.now, deferred_id)?;
             }
         }
         Ok(())

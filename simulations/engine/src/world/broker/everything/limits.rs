@@ -1,6 +1,6 @@
-//! Looks at the queues before and after a publish, for the rules W9 and W10.
+//! Looks at the queues before and after a publish, for the rules W8 to W10.
 
-use grapevine_broker::{MessageState, PeekLimits, PublishError};
+use grapevine_broker::{MessageState, PeekLimits, PublishError, Seen};
 
 use crate::broker::policies::number;
 use crate::broker::workers::{Publishing, QueueSample};
@@ -32,6 +32,18 @@ impl World<'_> {
             samples.push(workers.sample(channel, waiting, dropped));
         }
         samples
+    }
+
+    /// The id of a message that some node has deferred in this channel.
+    pub(super) fn deferred_id(&self, b: &Brokers, channel: u32, message: u64) -> Option<u64> {
+        let limits = PeekLimits { messages_max: usize::MAX, body_bytes_max: usize::MAX };
+        let name = names::channel(channel);
+        b.hosts.iter().enumerate().find_map(|(node, host)| {
+            let mut core = host.process.as_ref()?.topic(0)?.lock();
+            let deferred = core.peek(&name, MessageState::Deferred, limits, self.broker_now(node));
+            let is_meant = |seen: &&Seen| number(&seen.body) == Some(message);
+            Some(deferred.ok()??.iter().find(is_meant)?.id)
+        })
     }
 
     /// Checks what a publish of so many `bytes` has done to the queues that were sampled `before`.
