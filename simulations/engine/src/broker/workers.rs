@@ -102,6 +102,10 @@ struct Requeue {
     due: u64,
 }
 
+/// A compaction ends after two rounds if its replicas have missed the first. Only then is the copy
+/// of a job finished whose original was finished meanwhile.
+const COMPACTION_END_MAX: Duration = Duration::from_secs(2);
+
 /// The jobs of a run with `everything`.
 #[derive(Debug)]
 pub(crate) struct WorkerLedger {
@@ -202,7 +206,8 @@ impl WorkerLedger {
     pub(crate) fn copied(&mut self, numbers: &[u64], now: u64) {
         for &number in numbers {
             for channel in 0..self.channels {
-                self.jobs.entry((number, channel)).or_default().events.push(now);
+                let times = [now, now + nanos(COMPACTION_END_MAX)];
+                self.jobs.entry((number, channel)).or_default().events.extend(times);
             }
         }
     }
