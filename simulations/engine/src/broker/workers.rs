@@ -102,9 +102,8 @@ struct Requeue {
     due: u64,
 }
 
-/// A compaction ends after two rounds if its replicas have missed the first. Only then is the copy
-/// of a job finished whose original was finished meanwhile.
-const COMPACTION_END_MAX: Duration = Duration::from_secs(2);
+/// The time between two rounds, in which a compaction cannot end.
+const ROUND: Duration = Duration::from_secs(1);
 
 /// The jobs of a run with `everything`.
 #[derive(Debug)]
@@ -125,6 +124,8 @@ pub(crate) struct WorkerLedger {
     /// The message that was first delivered with each id, and the ids that several messages have.
     numbers: BTreeMap<u64, u64>,
     shared_ids: BTreeSet<u64>,
+    /// The messages of each node's last compaction.
+    compactions: BTreeMap<usize, Vec<u64>>,
 }
 
 impl WorkerLedger {
@@ -142,6 +143,7 @@ impl WorkerLedger {
             pulled: BTreeMap::new(),
             numbers: BTreeMap::new(),
             shared_ids: BTreeSet::new(),
+            compactions: BTreeMap::new(),
         }
     }
 
@@ -202,11 +204,17 @@ impl WorkerLedger {
         self.faults.add_standstill(node, now, lasts);
     }
 
-    /// Notes that a compaction has given these messages a second record. A fault may keep both.
-    pub(crate) fn copied(&mut self, numbers: &[u64], now: u64) {
-        for &number in numbers {
+    /// Notes that a compaction at `node` has given these messages a second record.
+    pub(crate) fn copied(&mut self, node: usize, numbers: &[u64]) {
+        self.compactions.insert(node, numbers.to_vec());
+    }
+
+    /// Notes a round after which that compaction goes on. A fault may keep both records, and until
+    /// its end only the original is finished.
+    pub(crate) fn note_compacting(&mut self, node: usize, now: u64) {
+        for &number in self.compactions.get(&node).into_iter().flatten() {
             for channel in 0..self.channels {
-                let times = [now, now + nanos(COMPACTION_END_MAX)];
+                let times = [now, now + nanos(ROUND)];
                 self.jobs.entry((number, channel)).or_default().events.extend(times);
             }
         }

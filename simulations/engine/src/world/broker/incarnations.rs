@@ -109,9 +109,14 @@ impl World<'_> {
         if let Some(chapter) = begun {
             let numbers = Vec::from_iter(places.iter().map(|(_, number)| *number));
             if let Some(workers) = &mut b.workers {
-                workers.copied(&numbers, self.now);
+                workers.copied(at.node, &numbers);
             }
             b.home_ledger.compaction_begun(at, chapter, numbers);
+        }
+        let topic = b.hosts[at.node].process.as_ref().and_then(|it| it.topic(at.topic));
+        let is_compacting = topic.is_some_and(|it| it.lock().is_compacting());
+        if let Some(workers) = b.workers.as_mut().filter(|_| is_compacting) {
+            workers.note_compacting(at.node, self.now);
         }
         b.replica_ledger.compacted(at.node, places);
     }
