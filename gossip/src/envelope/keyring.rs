@@ -2,9 +2,7 @@
 
 use std::fmt;
 
-use chacha20poly1305::ChaCha20Poly1305;
-use chacha20poly1305::aead::inout::InOutBuf;
-use chacha20poly1305::aead::{AeadInOut, KeyInit};
+use grapevine_cipher::Aead;
 use hkdf::Hkdf;
 use sha2::Sha256;
 
@@ -148,19 +146,17 @@ const SALT: &[u8] = b"grapevine gossip 2";
 
 /// Encrypts and authenticates for one purpose. `number` is the nonce: encrypt only once with each.
 #[derive(Clone)]
-pub(super) struct Cipher(ChaCha20Poly1305);
+pub(super) struct Cipher(Aead);
 
 impl Cipher {
     /// The cipher for the purpose that `context` describes.
     pub(super) fn derive(secret: &[u8; KEY_BYTES], context: &[u8]) -> Self {
-        Self(ChaCha20Poly1305::new(&derive(secret, context).into()))
+        Self(Aead::new(derive(secret, context)))
     }
 
     /// Encrypts `body` in place. Returns the tag, which also authenticates `open`.
     pub(super) fn encrypt(&self, number: u64, open: &[u8], body: &mut [u8]) -> [u8; TAG_BYTES] {
-        let nonce = nonce(number).into();
-        let tag = self.0.encrypt_inout_detached(&nonce, open, InOutBuf::from(body));
-        tag.expect("a body has less than the cipher's maximum of 256 GiB").into()
+        self.0.encrypt(nonce(number), open, body)
     }
 
     /// Decrypts `encrypted`, which ends with its tag.
@@ -185,11 +181,11 @@ impl Cipher {
     ) -> Result<&'a [u8], OpenError> {
         let (body, &mut tag) =
             encrypted.split_last_chunk_mut::<TAG_BYTES>().ok_or(OpenError::Truncated)?;
-        let nonce = nonce(number).into();
-        self.0
-            .decrypt_inout_detached(&nonce, open, InOutBuf::from(&mut *body), &tag.into())
-            .map_err(|_| OpenError::Forged)?;
-        Ok(body)
+        if self.0.decrypt(nonce(number), open, body, tag) {
+            Ok(body)
+        } else {
+            Err(OpenError::Forged)
+        }
     }
 }
 
