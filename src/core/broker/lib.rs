@@ -120,7 +120,7 @@ pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
 pub use rate::{Rate, RateError};
 pub use replay_marks::{replays_of, with_replays};
 pub use replica_log::ReplicaLog;
-pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, StoredTopic};
+pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, SMALL_SEGMENT_TIME, StoredTopic};
 pub use stored::{FileTask, Loss, Notice, TopicOwner};
 pub use topic::checkpoint::{Checkpoint, Forgotten};
 pub use topic::compaction::OpenCompacted;

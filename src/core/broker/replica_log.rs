@@ -4,7 +4,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use grapevine_storage::{Disk, Lock, Log, LogOptions, Position, Span};
+use grapevine_storage::{Disk, FoundLog, Lock, Log, LogOptions, Position, Span};
 
 /// The log of a replica, behind a lock that is held only briefly.
 ///
@@ -28,7 +28,17 @@ impl<D: Disk> ReplicaLog<D> {
     ///
     /// The disk cannot be read.
     pub fn open(disk: D, options: LogOptions) -> io::Result<Self> {
-        let (log, recovery) = Log::open(disk.clone(), options.clone())?;
+        let found = FoundLog::read(&disk)?;
+        Self::open_found(disk, options, found)
+    }
+
+    /// The same for files that have not changed since they were `found`.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read.
+    pub fn open_found(disk: D, options: LogOptions, found: FoundLog) -> io::Result<Self> {
+        let (log, recovery) = Log::open_found(disk.clone(), options.clone(), found);
         // A power failure left an empty file. Opening has removed it, but this log would continue
         // after it, so open the log again.
         Ok(Self::new(if recovery.emptied.is_some() { Log::open(disk, options)?.0 } else { log }))
@@ -152,6 +162,21 @@ impl<D: Disk> ReplicaLog<D> {
         let Some(rewrite) = rewrite else { return Ok(()) };
         let rewritten = rewrite.run();
         self.with_log(|log| log.end_rewrite(rewritten))
+    }
+
+    /// Saves the next start from reading a large last segment. Call it at the end of a stop.
+    pub fn write_end_mark(&self) {
+        let wants_mark = self.log.lock().as_ref().is_some_and(Log::wants_end_mark);
+        if wants_mark && self.sync().is_ok() {
+            // If this fails, the next start only takes longer.
+            drop(self.with_log(Log::write_end_mark));
+        }
+    }
+
+    /// Lets a finished last file go unless it is small. Returns whether there is a small one.
+    pub fn give_up_last_unless_small(&self, seq: u64) -> bool {
+        let mut log = self.log.lock();
+        log.as_mut().is_some_and(|log| seq >= log.end().seq && log.give_up_last_unless_small())
     }
 
     /// Removes the files that contain only records before `seq`. If there are any, it calls

@@ -18,8 +18,9 @@ mod message_keys;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
     CHAPTER_STATE_FILE, ChapterName, Damage, Disk, Flaw, Frame, IdFiles, Journal, Lock, LockGuard,
     Log, LogId, LogOptions, Position, Recovery, StoredMessage, TopicFiles, read_backlog_mark,
@@ -33,9 +34,12 @@ use crate::{
     Searched, Settings, Topic, Wakes,
 };
 
-/// Number of quiet rounds after which a topic frees its buffers and file handles, and removes all
-/// finished files.
+/// Number of quiet rounds after which a topic frees its buffers and file handles, and removes its
+/// finished files, except for small ones.
 pub const QUIET_ROUNDS_MAX: u64 = 10;
+
+/// For how long a quiet log keeps a small last file whose messages are finished.
+pub const SMALL_SEGMENT_TIME: Duration = Duration::from_secs(600);
 
 /// Number of quiet rounds between two checks for messages and files that are too old.
 pub const EXPIRY_ROUNDS: u64 = 60;
@@ -80,6 +84,8 @@ pub struct StoredTopic<D: Disk> {
     quiet_rounds: AtomicU64,
     /// Whether retained messages need each round, even while the topic is quiet.
     expires_soon: AtomicBool,
+    /// Until when a quiet topic keeps its small last files, if it has any.
+    keeps_small_until: Lock<Option<Moment>>,
     /// Whether the next compaction of replicated messages includes the newest segments.
     is_thorough: AtomicBool,
     /// Notifies an owner that skips the rounds of idle topics that this topic needs them again.
@@ -202,6 +208,7 @@ impl<D: Disk> StoredTopic<D> {
             is_touched: AtomicBool::new(true),
             quiet_rounds: AtomicU64::new(0),
             expires_soon: AtomicBool::new(false),
+            keeps_small_until: Lock::default(),
             is_thorough: AtomicBool::new(false),
             on_activity: OnceLock::new(),
         }
@@ -245,6 +252,12 @@ impl<D: Disk> StoredTopic<D> {
             && self.quiet_rounds() > QUIET_ROUNDS_MAX
             && !self.expires_soon.load(Ordering::Relaxed)
             && !self.needs_rewrite.load(Ordering::Relaxed)
+    }
+
+    /// Whether messages or files of the topic may become too old.
+    pub fn ages(&self) -> bool {
+        let keeps_small = self.keeps_small_until.lock().is_some();
+        keeps_small || self.lock().ages()
     }
 
     /// Lets the next round of an idle topic check for messages and files that are too old.
@@ -402,6 +415,21 @@ impl<D: Disk> StoredTopic<D> {
         self.sync_journal().and(synced)
     }
 
+    /// Saves the next start from reading large last segments. Call it at the end of a stop.
+    pub fn write_end_marks(&self, owner: &dyn TopicOwner) {
+        let log_ids = self.lock().log_ids();
+        for log_id in log_ids {
+            let wants_mark =
+                self.lock().log_mut(log_id).is_some_and(|it| it.records.wants_end_mark());
+            if wants_mark && self.sync(log_id, owner).is_ok() {
+                // If this fails, the next start only takes longer.
+                let write =
+                    || drop(self.lock().log_mut(log_id).map(|it| it.records.write_end_mark()));
+                self.unless_gone(write);
+            }
+        }
+    }
+
     /// Syncs the journal if it has new channels. Otherwise a power failure would lose them, and
     /// their messages with them.
     pub(crate) fn sync_names(&self) -> io::Result<()> {
@@ -433,13 +461,19 @@ impl<D: Disk> StoredTopic<D> {
         self.quiet_rounds.store(quiet_rounds, Ordering::Relaxed);
         let is_quiet = quiet_rounds == QUIET_ROUNDS_MAX;
         let is_aging =
-            quiet_rounds > 0 && quiet_rounds.is_multiple_of(EXPIRY_ROUNDS) && self.lock().ages();
+            quiet_rounds > 0 && quiet_rounds.is_multiple_of(EXPIRY_ROUNDS) && self.ages();
         let expires_soon = self.expires_soon.load(Ordering::Relaxed);
         if quiet_rounds > 0 && !is_quiet && !is_disk_full && !is_aging && !expires_soon {
             return None;
         }
-        if is_quiet || is_disk_full {
+        if is_disk_full
+            || is_aging && self.keeps_small_until.lock().is_some_and(|it| it <= now.mono)
+        {
             self.lock().give_up_last();
+            *self.keeps_small_until.lock() = None;
+        } else if is_quiet {
+            let has_small = self.lock().give_up_last_unless_small();
+            *self.keeps_small_until.lock() = has_small.then(|| now.mono + SMALL_SEGMENT_TIME);
         }
         self.lock().set_disk_full(is_disk_full);
         self.drop_excess(now, owner);

@@ -65,6 +65,7 @@ mod repeats;
 mod salvage;
 mod scrub;
 mod settings;
+mod small_segments;
 mod state;
 mod stop;
 mod topics;

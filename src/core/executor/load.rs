@@ -10,7 +10,9 @@ use std::time::Duration;
 use grapevine_broker::{KnownChapter, ReplicaLog};
 use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, ChapterState, Input, Leaving};
-use grapevine_storage::{Disk as _, Salvage, SmallFile, format_1, has_records, read_chapter_state};
+use grapevine_storage::{
+    Disk as _, FoundLog, Salvage, SmallFile, format_1, has_records, read_chapter_state,
+};
 use tracing::{error, warn};
 
 use crate::host::DiskOf;
@@ -107,17 +109,9 @@ impl<H: Host> Executor<'_, H> {
             ChapterState::assumed(chapter, me, host.replica_target(&chapter.topic).factor)
         });
         self.convert(chapter, &disk, &mut state)?;
-        match state.set_aside_behind_hole(&disk) {
-            Ok(true) => {
-                warn!(%chapter, "a replica has a gap; other nodes are asked for its messages")
-            }
-            Ok(false) => {}
-            // The node must start: only consumers can empty a full disk, and syncs may work again.
-            Err(error) => error!(%chapter, %error, "cannot repair a replica; its gap is skipped"),
-        }
+        let replica = self.open_up_to_hole(chapter, &disk, &state)?;
         mutant!(TruncatesAtHole, Salvage::find(disk.clone())?.map(Salvage::remove).transpose()?);
         let set_aside = Salvage::find(disk)?.map(|salvage| salvage.end()).transpose()?;
-        let replica = self.open_replica(chapter)?;
         let (end, last) = replica.with_log(|log| Ok((log.end(), log.last_found())))?;
         if chapter.writer == me {
             // A power failure may have lost the highest id in use, and `in_order` sorts by id.
@@ -141,6 +135,33 @@ impl<H: Host> Executor<'_, H> {
             self.submit(Input::SetAside { chapter, end });
         }
         Ok(true)
+    }
+
+    /// Opens the log of a chapter at a start. It ends before a gap that another node can fill.
+    fn open_up_to_hole(
+        self,
+        chapter: &Chapter,
+        disk: &DiskOf<H>,
+        state: &ChapterState,
+    ) -> io::Result<Arc<ReplicaLog<DiskOf<H>>>> {
+        let found = FoundLog::read(disk)?;
+        match state.set_aside_behind_hole(disk, &found) {
+            Ok(false) => {
+                let options = self.host().replica_options();
+                return ReplicaLog::open_found(disk.clone(), options, found).map(Arc::new);
+            }
+            Ok(true) => {
+                warn!(%chapter, "a replica has a gap; other nodes are asked for its messages")
+            }
+            // The node must start: only consumers can empty a full disk, and syncs may work again.
+            Err(error) => error!(%chapter, %error, "cannot repair a replica; its gap is skipped"),
+        }
+        self.open_replica(chapter)
+    }
+
+    /// The replicas that belong to no topic here, for [`ReplicaLog::write_end_mark`].
+    pub fn replica_logs(self) -> Vec<Arc<ReplicaLog<DiskOf<H>>>> {
+        self.places().replicas()
     }
 
     /// Tells a topic with `in_order` or `once` of a chapter that this node wrote or delivered. The

@@ -248,7 +248,11 @@ impl<H: Host> Executor<'_, H> {
         };
         let freed = match place {
             Place::Replica(replica) => {
-                replica.free(below, is_final || self.host().is_disk_full(), sync_state)
+                let keeps_last = is_final
+                    && replica.give_up_last_unless_small(below)
+                    && self.may_keep_small_segment(chapter, below);
+                let includes_last = is_final && !keeps_last || self.host().is_disk_full();
+                replica.free(below, includes_last, sync_state)
             }
             Place::Topic(topic) | Place::Forgotten(topic) => {
                 topic.stored().lock().free_chapter(chapter.name(), below);
@@ -277,6 +281,7 @@ impl<H: Host> Executor<'_, H> {
         self.places().remove(chapter);
         self.places().end_waiting(chapter);
         self.state().deleted().lock().remove(chapter);
+        self.state().small_segments().lock().remove(chapter);
         if let Err(error) = self.host().remove_chapter(chapter) {
             error!(%chapter, %error, "cannot remove a replica");
         }

@@ -112,6 +112,15 @@ impl<T: HostedTopic> Places<T> {
         topics.into_iter().cloned().collect()
     }
 
+    /// The logs that belong to no topic.
+    pub(crate) fn replicas(&self) -> Vec<Arc<ReplicaLog<T::Disk>>> {
+        let replica = |place: &Place<T>| match place {
+            Place::Replica(replica) => Some(Arc::clone(replica)),
+            Place::Topic(_) | Place::Forgotten(_) => None,
+        };
+        self.all.lock().values().filter_map(replica).collect()
+    }
+
     /// Whether a replica of this topic has data that a failed sync may have lost.
     pub(crate) fn has_failed_sync(&self, topic: &str) -> bool {
         let places = self.all.lock();

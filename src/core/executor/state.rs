@@ -30,6 +30,8 @@ pub struct ExecutorState<T: HostedTopic> {
     bookkeeping: Bookkeeping,
     /// Chapters that are not delivered, because their topic was deleted after their last message.
     deleted: Mutex<BTreeMap<Chapter, Deleted>>,
+    /// Replicas that keep a small finished file: until when, and where their records end.
+    small_segments: Mutex<BTreeMap<Chapter, (Moment, u64)>>,
     /// Topics that wait for chapters which they do not deliver yet.
     expecting: Mutex<BTreeMap<TopicName, Arc<T>>>,
     settings: SettingsState,
@@ -51,6 +53,7 @@ impl<T: HostedTopic> ExecutorState<T> {
             places: Places::default(),
             bookkeeping: Bookkeeping::default(),
             deleted: Mutex::default(),
+            small_segments: Mutex::default(),
             expecting: Mutex::default(),
             settings: SettingsState::default(),
             homes: AppliedHomes::default(),
@@ -79,6 +82,10 @@ impl<T: HostedTopic> ExecutorState<T> {
 
     pub(crate) const fn deleted(&self) -> &Mutex<BTreeMap<Chapter, Deleted>> {
         &self.deleted
+    }
+
+    pub(crate) const fn small_segments(&self) -> &Mutex<BTreeMap<Chapter, (Moment, u64)>> {
+        &self.small_segments
     }
 
     pub(crate) const fn settings(&self) -> &SettingsState {

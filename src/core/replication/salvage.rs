@@ -16,8 +16,8 @@ use std::ops::Range;
 
 use grapevine_hooks::mutant;
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Disk, Log, Position, Ranges, Salvage, Span, has_file_without_header,
-    readable_records, set_aside_behind_hole,
+    Batch, CHAPTER_STATE_FILE, Disk, FoundLog, Log, Position, Ranges, Salvage, Span,
+    readable_records,
 };
 
 use crate::chapter::{Chapter, ChapterState, Term};
@@ -26,21 +26,21 @@ use crate::chapter::{Chapter, ChapterState, Term};
 const BATCH_BYTES: usize = 256 * 1024;
 
 impl ChapterState {
-    /// Prepares the log of this chapter at a start: see [`set_aside_behind_hole`]. Returns whether
-    /// it had a hole.
+    /// Prepares the log of this chapter at a start: see
+    /// [`FoundLog::set_aside_behind_hole`]. Returns whether it had a hole.
     ///
     /// # Errors
     ///
     /// The disk's error.
-    pub fn set_aside_behind_hole<D: Disk>(&self, disk: &D) -> io::Result<bool> {
+    pub fn set_aside_behind_hole<D: Disk>(&self, disk: &D, found: &FoundLog) -> io::Result<bool> {
         mutant!(SkipsHoleCheckOnStart, return Ok(false));
         if self.replica_nodes.len() <= 1
             && !self.lacks_channels()
-            && !has_file_without_header(disk)?
+            && !found.has_file_without_header()
         {
             return Ok(false); // no other node can fill a hole, so readers skip it
         }
-        set_aside_behind_hole(disk, |from, until| self.needs_any(from, until))
+        found.set_aside_behind_hole(disk, |from, until| self.needs_any(from, until))
     }
 }
 

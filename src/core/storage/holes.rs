@@ -9,7 +9,7 @@ use std::io;
 use crate::cut_damage::copy_rest;
 use crate::disk::Disk;
 use crate::record::Position;
-use crate::recovery::{Recovered, read_file_of, recover};
+use crate::recovery::{FoundLog, Recovered, read_file_of};
 use crate::salvage::unused_name;
 use crate::segment::{Segment, seq_in_name};
 
@@ -32,38 +32,42 @@ pub fn set_aside_behind_hole<D: Disk>(
     disk: &D,
     is_needed: impl Fn(u64, u64) -> bool,
 ) -> io::Result<bool> {
-    let found = recover(disk, &[])?;
-    let names = disk.list()?;
-    let seqs = Vec::from_iter(names.iter().filter_map(|name| seq_in_name(name)));
-    let Some(Cut { last, rest }) = find_cut(disk, &found, &seqs, &is_needed)? else {
-        return Ok(false);
-    };
-    if let (Some(last), Some(first)) = (last, rest) {
-        let rest = Segment::empty(first, last.index_base);
-        copy_rest(disk, &last, &rest, &unused_name(&rest.name(), &names))?;
-    }
-    // Files without a header are not in `found`, so they are picked by their names.
-    let last_seq = last.map(|last| last.first.seq);
-    let is_later = |name: &&String| seq_in_name(name).is_some_and(|seq| Some(seq) > last_seq);
-    let in_use = disk.list()?;
-    for later in names.iter().rev().filter(is_later) {
-        disk.rename(later, &unused_name(later, &in_use))?;
-    }
-    disk.sync_replaced(&[])?;
-    if let Some(last) = last {
-        disk.truncate(&last.name(), last.bytes())?;
-    }
-    Ok(true)
+    FoundLog::read(disk)?.set_aside_behind_hole(disk, is_needed)
 }
 
-/// Whether a segment file has lost its header, and that cannot be rebuilt. A log ignores such a
-/// file, also its good records.
-///
-/// # Errors
-///
-/// The disk cannot be read.
-pub fn has_file_without_header<D: Disk>(disk: &D) -> io::Result<bool> {
-    Ok(recover(disk, &[])?.report.lacks_header)
+impl FoundLog {
+    /// As [`set_aside_behind_hole`]. Unless it returns `Ok(false)`, the files must be read again.
+    ///
+    /// # Errors
+    ///
+    /// As there.
+    pub fn set_aside_behind_hole<D: Disk>(
+        &self,
+        disk: &D,
+        is_needed: impl Fn(u64, u64) -> bool,
+    ) -> io::Result<bool> {
+        let names = disk.list()?;
+        let seqs = Vec::from_iter(names.iter().filter_map(|name| seq_in_name(name)));
+        let Some(Cut { last, rest }) = find_cut(disk, &self.0, &seqs, &is_needed)? else {
+            return Ok(false);
+        };
+        if let (Some(last), Some(first)) = (last, rest) {
+            let rest = Segment::empty(first, last.index_base);
+            copy_rest(disk, &last, &rest, &unused_name(&rest.name(), &names))?;
+        }
+        // Files without a header are not in `found`, so they are picked by their names.
+        let last_seq = last.map(|last| last.first.seq);
+        let is_later = |name: &&String| seq_in_name(name).is_some_and(|seq| Some(seq) > last_seq);
+        let in_use = disk.list()?;
+        for later in names.iter().rev().filter(is_later) {
+            disk.rename(later, &unused_name(later, &in_use))?;
+        }
+        disk.sync_replaced(&[])?;
+        if let Some(last) = last {
+            disk.truncate(&last.name(), last.bytes())?;
+        }
+        Ok(true)
+    }
 }
 
 /// `seqs`: those in the names of all segment files, also of files without a header.

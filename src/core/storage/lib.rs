@@ -15,6 +15,7 @@
 //! | `segment_files` | appending to the last segment, and what has to be synced |
 //! | `resync` | finding the next good record after damage |
 //! | `recovery` | what opening a log finds and repairs |
+//! | `end_mark` | the note of a clean stop, which saves the next start most of that reading |
 //! | `lost_header` | rebuilding the header of a segment file |
 //! | `holes`, `salvage` | [`Salvage`]: good records behind a hole in the log of a replica |
 //! | `log` | [`Log`]: append, read, release; `log/sync`: syncs; `log/spans`: replication |
@@ -73,6 +74,7 @@ mod data_path;
 mod device;
 mod disk;
 mod dry_disk;
+mod end_mark;
 mod files;
 mod format;
 pub mod format_1;
@@ -129,7 +131,7 @@ pub use disk::{Disk, SyncHandle};
 pub use dry_disk::{DryDisk, NothingToSync};
 pub use files::{DirDisk, DirHandle, create_dir, replace_file, sync_dir};
 pub use format::FORMAT;
-pub use holes::{has_file_without_header, set_aside_behind_hole};
+pub use holes::set_aside_behind_hole;
 pub use id_files::{IdFiles, IdLine};
 pub use journal::{JOURNAL_FILE, Journal, TopicFiles};
 pub use lock::{Lock, LockGuard};
@@ -143,7 +145,7 @@ pub use ranges::Ranges;
 pub use reader::{Finished, Reader, ReplayMark};
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;
 pub use record::{Fingerprint, MessageKeys, ORIGIN_BYTES_MAX, Position, Record};
-pub use recovery::{Damage, Recovery};
+pub use recovery::{Damage, FoundLog, Recovery};
 pub use reserve::{Reserve, is_disk_full};
 pub use restore::Restore;
 pub use retries::{Retries, Retry};

@@ -10,7 +10,7 @@ use crate::budget::CacheBudget;
 use crate::damaged_spans::DamagedSpans;
 use crate::disk::{Disk, of_file};
 use crate::record::{Fingerprint, Position, Record};
-use crate::recovery::{DAMAGE_REPORTS_MAX, Damage, Recovered, Recovery, recover};
+use crate::recovery::{DAMAGE_REPORTS_MAX, Damage, FoundLog, Recovered, Recovery, recover};
 use crate::resync::resync;
 use crate::rewrite::EIO;
 use crate::run::Span;
@@ -19,6 +19,7 @@ use crate::segment::{Segment, SegmentInfo};
 use crate::segment_files::SegmentFiles;
 use crate::tail::Tail;
 
+mod end_mark;
 mod read_ahead;
 mod repair;
 mod scrub;
@@ -62,8 +63,10 @@ pub struct Log<D: Disk> {
     last_found: Option<Fingerprint>,
     /// The highest message id among the newest records that other processes have written.
     highest_found_id: u64,
-    /// Whether the last segment may be removed however small it is.
-    gives_up_last: bool,
+    /// A finished last segment of this many bytes is removed.
+    drained_bytes_min: u64,
+    /// The record that the mark on the disk names.
+    end_mark: Option<Position>,
 }
 
 /// What a reader does at damage.
@@ -107,7 +110,13 @@ impl<D: Disk> Log<D> {
             Mode::MemoryOnly => Recovered::default(),
             Mode::WriteThrough | Mode::WriteBehind { .. } => recover(&disk, saved)?,
         };
-        let Recovered { segments, end, is_torn, needs_rewrite, report, last, .. } = recovered;
+        Ok(Self::open_found(disk, options, FoundLog(recovered)))
+    }
+
+    /// As [`open`](Self::open), for files that have not changed since they were `found`.
+    pub fn open_found(disk: D, options: LogOptions, found: FoundLog) -> (Self, Recovery) {
+        let Recovered { segments, end, is_torn, needs_rewrite, report, last, end_mark, .. } =
+            found.0;
         let current = segments
             .back()
             .filter(|last| last.end == end)
@@ -128,12 +137,13 @@ impl<D: Disk> Log<D> {
             unrepaired: None,
             last_found: last,
             highest_found_id: report.highest_id,
-            gives_up_last: false,
+            drained_bytes_min: DRAINED_BYTES_MIN,
+            end_mark,
         };
         if needs_rewrite {
             log.doubt_and_rewrite();
         }
-        Ok((log, report))
+        (log, report)
     }
 
     /// Makes new records start at or past `known`, a position that a checkpoint shows as used. The
@@ -196,7 +206,7 @@ impl<D: Disk> Log<D> {
         }
         self.current = Some(current);
         self.end = end;
-        self.gives_up_last = false;
+        self.drained_bytes_min = DRAINED_BYTES_MIN;
         Ok(first)
     }
 
@@ -283,7 +293,15 @@ impl<D: Disk> Log<D> {
 
     /// Lets a small last segment go too, until the next append. No I/O.
     pub fn give_up_last(&mut self) {
-        self.gives_up_last = true;
+        self.drained_bytes_min = 0;
+    }
+
+    /// The same, unless it is so small that a new file would cost more than its space. Returns
+    /// whether there is such a one. No I/O.
+    pub fn give_up_last_unless_small(&mut self) -> bool {
+        self.drained_bytes_min = self.drained_bytes_min.min(SMALL_BYTES_MAX);
+        let is_small = |last: &Segment| !last.is_empty() && last.bytes() < self.drained_bytes_min;
+        self.files.list().back().is_some_and(is_small)
     }
 
     /// Whether appending this batch takes disk space. No I/O.
@@ -416,8 +434,7 @@ impl<D: Disk> Log<D> {
         if self.floor.seq > last.end.seq {
             return true; // new records go to another segment
         }
-        let is_large = self.gives_up_last
-            || last.bytes() >= DRAINED_BYTES_MIN.min(self.options.segment_bytes_max);
+        let is_large = last.bytes() >= self.drained_bytes_min.min(self.options.segment_bytes_max);
         let is_last_written = last.end == self.end && self.options.mode != Mode::MemoryOnly;
         if last.is_empty() || !is_large || !is_last_written {
             return false;
@@ -540,6 +557,9 @@ impl<D: Disk> Log<D> {
 /// enough that a drained topic keeps little disk space. Large enough that creating the next file
 /// adds little to the cost of a message.
 const DRAINED_BYTES_MIN: u64 = 4 * 1024 * 1024;
+/// The same size for a quiet log. Below it, a topic with a message now and then would make and
+/// remove a file for each.
+const SMALL_BYTES_MAX: u64 = 64 * 1024;
 /// Damaged ranges kept, so that each channel need not search past them again.
 const SKIPS_MAX: usize = 1024;
 

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use crate::blocks::{Blocks, Extent, Loaded, READ_BLOCK_BYTES};
 use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
+use crate::end_mark::{END_MARK_FILE, EndMark};
 use crate::lost_header::rebuild_headers;
 use crate::preallocation::is_preallocated;
-use crate::record::{Fingerprint, Position};
+use crate::record::{Fingerprint, HEADER_BYTES, Header, Position};
 use crate::resync::resync;
 use crate::rewrite::{COPY_SUFFIX, DOUBT_MARK};
 use crate::saved::SavedPosition;
-use crate::segment::{SEGMENT_HEADER_BYTES, Segment, seq_in_name};
+use crate::segment::{SEGMENT_HEADER_BYTES, Segment, seq_in_name, walk};
 
 /// Result of opening a log.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -67,6 +68,27 @@ impl Damage {
     }
 }
 
+/// What a start has found in the files of a log, which need not be read again to open it.
+#[derive(Debug)]
+pub struct FoundLog(pub(crate) Recovered);
+
+impl FoundLog {
+    /// Reads the files, and repairs what a crash left behind.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read.
+    pub fn read<D: Disk>(disk: &D) -> io::Result<Self> {
+        recover(disk, &[]).map(Self)
+    }
+
+    /// Whether a segment file has lost its header, and that cannot be rebuilt. A log ignores such a
+    /// file, also its good records.
+    pub const fn has_file_without_header(&self) -> bool {
+        self.0.report.lacks_header
+    }
+}
+
 /// The usable segments, and a report.
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
@@ -80,6 +102,8 @@ pub(crate) struct Recovered {
     pub(crate) report: Recovery,
     /// The last good record.
     pub(crate) last: Option<Fingerprint>,
+    /// The record from which the last segment was read, if that was not its first.
+    pub(crate) end_mark: Option<Position>,
     /// Bytes of the files after the last good one, which could not be used.
     lost_bytes: u64,
     /// The headers of files that have lost theirs, once the first such file is found.
@@ -102,7 +126,8 @@ pub(crate) fn recover<D: Disk>(disk: &D, saved: &[SavedPosition]) -> io::Result<
         recovered.add(disk, &names, i, saved).map_err(|error| of_file(&names[i], error))?;
     }
     recovered.close_gaps();
-    recovered.read_last(disk)?;
+    let has_mark = others.iter().any(|name| name == END_MARK_FILE);
+    recovered.read_last(disk, has_mark.then(|| EndMark::read(disk)).flatten())?;
     recovered.find_highest_id(disk)?;
     Ok(recovered)
 }
@@ -196,14 +221,22 @@ impl Recovered {
         }
     }
 
-    fn read_last<D: Disk>(&mut self, disk: &D) -> io::Result<()> {
+    fn read_last<D: Disk>(&mut self, disk: &D, mark: Option<EndMark>) -> io::Result<()> {
         let Some(last) = self.segments.back().copied() else {
             self.end.offset = self.lost_bytes;
             return Ok(());
         };
         let file_end = last.end.offset;
         let whole = Segment { end: Position { seq: u64::MAX, offset: file_end }, ..last };
-        let read = read_all(disk, &whole)?;
+        let read = match mark.filter(|mark| has_record(disk, &whole, mark.last)) {
+            Some(EndMark { last: Fingerprint { at, .. }, highest_id }) => {
+                self.end_mark = Some(at);
+                let rest = read_rest_of(disk, &whole, at)?;
+                let records = rest.records + (at.seq - last.first.seq);
+                ReadAll { records, highest_id: rest.highest_id.max(highest_id), ..rest }
+            }
+            None => read_all(disk, &whole)?,
+        };
         let end = read.end;
         self.report.damaged.extend(read.damaged);
         self.report.last_segment_records = read.records;
@@ -244,8 +277,8 @@ pub(crate) struct ReadAll {
     /// Just past the last good record.
     pub(crate) end: Position,
     records: u64,
-    highest_id: u64,
-    last: Option<Fingerprint>,
+    pub(crate) highest_id: u64,
+    pub(crate) last: Option<Fingerprint>,
     /// Whether only preallocated zeros follow `end`.
     ends_in_preallocation: bool,
     /// Damage between good records.
@@ -265,14 +298,42 @@ pub(crate) fn read_file_of<D: Disk>(disk: &D, segment: &Segment) -> io::Result<R
 }
 
 fn read_all<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
-    read_records(disk, segment).map_err(|error| of_file(&segment.name(), error))
+    read_rest_of(disk, segment, segment.first)
 }
 
-fn read_records<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
+/// Reads the records of a segment, beginning with the one at `from`.
+pub(crate) fn read_rest_of<D: Disk>(
+    disk: &D,
+    segment: &Segment,
+    from: Position,
+) -> io::Result<ReadAll> {
+    read_records(disk, segment, from).map_err(|error| of_file(&segment.name(), error))
+}
+
+/// Whether a segment has exactly this record.
+fn has_record<D: Disk>(disk: &D, segment: &Segment, record: Fingerprint) -> bool {
+    let at = record.at;
+    if at.seq < segment.first.seq
+        || !(segment.first.offset..segment.end.offset).contains(&at.offset)
+    {
+        return false;
+    }
+    let read = |len: u64| {
+        let mut bytes = vec![0; len.min(segment.end.offset - at.offset) as usize];
+        disk.read_at(&segment.name(), segment.file_offset(at.offset), &mut bytes).ok()?;
+        Some(bytes)
+    };
+    let header = read(HEADER_BYTES as u64).and_then(|bytes| Header::decode(&bytes));
+    header.and_then(|header| read(header.record_bytes())).is_some_and(|bytes| {
+        walk(&bytes, at, segment.index_base, at.offset + bytes.len() as u64).last == Some(record)
+    })
+}
+
+fn read_records<D: Disk>(disk: &D, segment: &Segment, from: Position) -> io::Result<ReadAll> {
     // A separate budget, since these blocks are freed at once.
     let mut blocks = Blocks::new(Arc::new(CacheBudget::new(2 * READ_BLOCK_BYTES as u64)));
-    let mut read = ReadAll { end: segment.first, ..ReadAll::default() };
-    let mut position = segment.first;
+    let mut read = ReadAll { end: from, ..ReadAll::default() };
+    let mut position = from;
     while position.offset < segment.end.offset {
         match blocks.load(disk, segment, position, Extent::Onwards, u64::MAX)? {
             Loaded::Good(found) => {

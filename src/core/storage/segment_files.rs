@@ -23,6 +23,8 @@ pub(crate) struct SegmentFiles<D> {
     /// Number of segments that this process has begun after another one.
     filled: u64,
     preallocation: Preallocation,
+    /// Where the last write of this process has begun.
+    last_write: Option<Position>,
     /// Names of the segments that were repaired since the last sync began.
     overwritten: Vec<String>,
     pub(crate) device: Device,
@@ -47,6 +49,7 @@ impl<D: Disk> SegmentFiles<D> {
             is_closed: is_torn,
             filled: 0,
             preallocation: Preallocation::default(),
+            last_write: None,
             overwritten: Vec::new(),
             device: Device::new(synced),
         }
@@ -80,7 +83,12 @@ impl<D: Disk> SegmentFiles<D> {
             return Err(error);
         }
         segment.end = span.end;
+        self.last_write = Some(span.first);
         Ok(())
+    }
+
+    pub(crate) const fn last_write(&self) -> Option<Position> {
+        self.last_write
     }
 
     /// Starts a segment without records. On an error there is none.

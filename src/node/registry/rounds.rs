@@ -24,7 +24,7 @@ use crate::topic::Topic;
 ///
 /// Measured on a virtual disk with ext4: 3,000 topics take 1 s file by file and 0.15 s together.
 /// For a few topics that call may be slow, because it also waits for writes of other programs.
-const SINGLY_MAX: usize = 64;
+pub(super) const SINGLY_MAX: usize = 64;
 
 /// The time over which a round spreads the checkpoints of many topics.
 pub(crate) const ROUND_SPREAD: Duration = Duration::from_millis(250);
@@ -132,6 +132,12 @@ impl Registry {
 
     /// Writes and syncs all changes. The node ends after this.
     pub(crate) fn save_all(&self) {
+        self.save_topics();
+        in_parallel(&self.all_topics(), |topic| topic.storage().write_end_marks());
+        in_parallel(&self.executor().replica_logs(), |replica| replica.write_end_mark());
+    }
+
+    fn save_topics(&self) {
         self.write_logs();
         self.follow_clock();
         let executor = self.executor();

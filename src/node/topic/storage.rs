@@ -125,9 +125,14 @@ impl<'a> Storage<'a> {
         self.core.is_idle()
     }
 
+    /// Saves the next start from reading large last segments.
+    pub(crate) fn write_end_marks(self) {
+        self.core.write_end_marks(&self.owner());
+    }
+
     /// Whether messages or files of the topic may become too old.
     pub(crate) fn ages(self) -> bool {
-        self.core.lock().ages()
+        self.core.ages()
     }
 
     /// Lets the next round of an idle topic check for messages and files that are too old.

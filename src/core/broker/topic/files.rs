@@ -49,11 +49,20 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Lets the next checkpoint remove the last segments too, if everything in them is finished.
-    /// This is meant for a quiet topic or a full disk.
+    /// This is meant for a topic that has long been quiet, or a full disk.
     pub fn give_up_last(&mut self) {
         for (_, log) in self.logs.iter_mut() {
             log.records.give_up_last();
         }
+    }
+
+    /// The same, but small ones stay. Returns whether there are any.
+    pub(crate) fn give_up_last_unless_small(&mut self) -> bool {
+        let mut has_small = false;
+        for (_, log) in self.logs.iter_mut() {
+            has_small |= log.records.give_up_last_unless_small();
+        }
+        has_small
     }
 
     /// Releases file handles and buffers.

@@ -48,7 +48,7 @@ impl<D: Disk> Log<D> {
         self.written = end;
         self.highest_found_id = self.highest_found_id.max(walked.highest_id);
         self.roll();
-        self.gives_up_last = false;
+        self.drained_bytes_min = super::DRAINED_BYTES_MIN;
         Ok(())
     }
 

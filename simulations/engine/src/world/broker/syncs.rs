@@ -122,6 +122,9 @@ impl World<'_> {
             for chapter in executor.chapters_with_bookkeeping() {
                 executor.finish_bookkeeping(&chapter);
             }
+            for replica in executor.replica_logs() {
+                replica.write_end_mark();
+            }
         });
     }
 

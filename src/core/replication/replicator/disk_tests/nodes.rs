@@ -215,7 +215,9 @@ impl Nodes {
             let state = disk.read(CHAPTER_STATE_FILE).unwrap();
             let state = state.and_then(|bytes| ChapterState::decode(&bytes));
             let state = state.unwrap_or_else(|| ChapterState::assumed(chapter, me, 2));
-            state.set_aside_behind_hole(disk).unwrap();
+            state
+                .set_aside_behind_hole(disk, &grapevine_storage::FoundLog::read(disk).unwrap())
+                .unwrap();
             let end = open(disk).end();
             let found = Input::Found { chapter: chapter.clone(), state, end, is_stale: false };
             core.handle(self.now, found);
