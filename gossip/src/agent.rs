@@ -25,7 +25,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use grapevine_net::sockets::{self, Datagrams};
 use grapevine_net::task;
 use grapevine_protocol::Moment;
-use grapevine_storage::{DirDisk, SmallFiles};
+use grapevine_storage::{DataDisk, SmallFiles};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
@@ -75,7 +75,7 @@ pub struct Config {
     pub keys: Option<Keyring>,
     /// The node's small files, whose failed writes the caller retries. Without them, each start
     /// makes a new node.
-    pub files: Option<SmallFiles<DirDisk>>,
+    pub files: Option<SmallFiles<DataDisk>>,
     /// Whether topics are on this node's disk. A node with topics changes to no other cluster.
     pub has_topics: bool,
     /// Whether the files are a backup, on which no node has run yet.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use clap::Parser;
 use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOwner};
 use grapevine_clock::Clock;
-use grapevine_node::{Contents, Inventory};
+use grapevine_node::{Contents, Inventory, recover_shared_log};
 use grapevine_process::logging;
 use grapevine_process::terminal::{self, EXIT_FAILURE};
 use grapevine_protocol::TopicName;
@@ -109,10 +109,18 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
         return Err(format!("{path} is not the data path of a node"));
     }
     data_path.check_format().map_err(failed)?;
-    if flags.repair {
-        data_path.mark_format().map_err(failed)?;
+    let redo = data_path.read_shared_log().map_err(failed)?;
+    let is_log_damaged = redo.is_damaged();
+    if flags.repair || flags.write_format.is_some() {
+        recover_shared_log(&data_path).and_then(|()| data_path.mark_format()).map_err(failed)?;
+    } else {
+        data_path.preview_redo(redo);
     }
     let mut found = small_files::check(&data_path, flags.repair).map_err(failed)?;
+    if is_log_damaged {
+        terminal::out("shared log: damaged; messages from just before the crash may be missing\n");
+        found.own += 1;
+    }
     if data_path.is_backup() {
         for file in Inventory::of(&data_path).map_err(failed)?.missing_files(&data_path) {
             terminal::out(&format!("{file:?}: missing or changed since the backup was made\n"));

@@ -46,7 +46,7 @@ pub use health::{Health, Task};
 pub use import::{ImportError, ImportLimits, import_data_path};
 pub use listener::Listener;
 pub use node::Node;
-pub use registry::{Registry, RegistryOptions};
+pub use registry::{Registry, RegistryOptions, recover_shared_log};
 pub use replicas::ReplicationOptions;
 pub use stalls::runtime;
 pub use start::gateway::run_gateway;

@@ -11,6 +11,9 @@ mod load;
 pub(crate) mod readiness;
 mod replication;
 mod rounds;
+mod shared_log;
+
+pub use self::shared_log::recover_shared_log;
 mod settings;
 mod timer_task;
 
@@ -30,7 +33,8 @@ use grapevine_net::task;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::PauseScope;
 use grapevine_storage::{
-    CacheBudget, DataPath, DirDisk, Lock, LockGuard, LogOptions, Mode, Reserve, TopicFiles,
+    CacheBudget, DataDisk, DataPath, DirDisk, Lock, LockGuard, LogOptions, Mode, Reserve,
+    TopicFiles,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
@@ -328,7 +332,7 @@ impl Registry {
             dir.create(self.is_fsync())?;
         }
         // Never used: the log of an ephemeral topic stays in memory.
-        let no_disk = || DirDisk::new("");
+        let no_disk = || DataDisk::direct(DirDisk::new(""));
         let files = match &dir {
             Some(dir) => dir.files(),
             None => TopicFiles { log: no_disk(), compacted: no_disk(), journal: no_disk() },

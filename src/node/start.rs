@@ -101,9 +101,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     serve_http(&node, &mut listeners, tls.server.clone(), &http_stopped, &mut serving);
     if !load(&node, &mut stopping).await? {
         stop_http.send_replace(true);
-        gossip.leave().await;
-        Crashes::note_clean_stop(registry.data_path());
-        info!("stopped; loading continues at the next startup");
+        end_during_load(&registry).await;
         return Ok(());
     }
     // Announced only after all topics are loaded, so that clients who find this node are served at
@@ -130,6 +128,14 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     shut_down(&registry, &mut serving, background, steps, announcer).await;
     info!("stopped");
     Ok(())
+}
+
+/// Ends a node that was told to stop before it had loaded its topics.
+async fn end_during_load(registry: &Registry) {
+    registry.cluster().handle().leave().await;
+    registry.close_shared_log();
+    Crashes::note_clean_stop(registry.data_path());
+    info!("stopped; loading continues at the next startup");
 }
 
 /// Starts gossip. Fails if the data path is a copy that would disturb its original.
@@ -197,8 +203,10 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
         loading.data_path().check_format().map_err(StartError::Load)?;
         node.crashes.note_start(loading.data_path(), unix_seconds());
         node.peer_reports.load_stops();
+        loading.recover_shared_log().map_err(StartError::Load)?;
         backup::clean_up(loading);
         import::import_data_path(loading.data_path(), loading.ids(), &limits, loading.startup())?;
+        loading.open_shared_log();
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());
 
@@ -343,7 +351,9 @@ fn start_tasks(
     tasks.spawn(replication::renew_lease(Arc::clone(registry)));
     tasks.spawn(forward::run(Arc::clone(&node.forwarder)));
     tasks.spawn(replication::upkeep::run(Arc::clone(registry)));
-    if !registry.is_fsync() {
+    if registry.is_fsync() {
+        tasks.spawn(Arc::clone(registry).settle_shared_log());
+    } else {
         tasks
             .spawn(crate::background::syncer::run(Arc::clone(registry), node.options.sync_timeout));
     }

@@ -29,7 +29,7 @@ use grapevine_broker::{Deleted, DiskReads, Now, Policies, StoredTopic, TopicStat
 use grapevine_executor::{HostedTopic, TopicFlags};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::Queue;
-use grapevine_storage::{Batch, DirDisk, LockGuard, TopicDir};
+use grapevine_storage::{Batch, DataDisk, LockGuard, TopicDir};
 use tracing::{error, info};
 
 use self::channels::Channels;
@@ -88,13 +88,13 @@ pub(crate) use self::waiters::ChapterWaiters;
 const DRIVER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// The broker's topic, under its lock.
-pub(crate) type Core = grapevine_broker::Topic<DirDisk>;
+pub(crate) type Core = grapevine_broker::Topic<DataDisk>;
 
 /// The broker's topic behind a short lock. No method awaits while it holds the lock.
 pub struct Topic {
     name: TopicName,
     number: u64,
-    core: StoredTopic<DirDisk>,
+    core: StoredTopic<DataDisk>,
     /// `None` for an ephemeral topic, which has no files.
     dir: Option<TopicDir>,
     /// The earliest deadline that the timer task knows, in nanoseconds; `u64::MAX` for none.
@@ -122,7 +122,7 @@ impl Topic {
     /// Wraps a broker's topic; `dir` has its files.
     pub(crate) fn new(
         name: TopicName,
-        core: StoredTopic<DirDisk>,
+        core: StoredTopic<DataDisk>,
         dir: Option<TopicDir>,
         registry: Arc<Registry>,
     ) -> Arc<Self> {
@@ -430,14 +430,14 @@ impl Topic {
 }
 
 impl HostedTopic for Topic {
-    type Disk = DirDisk;
+    type Disk = DataDisk;
     type Waiters = ChapterWaiters;
 
     fn name(&self) -> &TopicName {
         &self.name
     }
 
-    fn stored(&self) -> &StoredTopic<DirDisk> {
+    fn stored(&self) -> &StoredTopic<DataDisk> {
         &self.core
     }
 

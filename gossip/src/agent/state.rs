@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use grapevine_net::task;
 use grapevine_storage::EPOCH_MARK;
-use grapevine_storage::{DirDisk, SharedText, SmallFile, SmallFiles};
+use grapevine_storage::{DataDisk, SharedText, SmallFile, SmallFiles};
 
 use super::StartError;
 use super::origin::Origin;
@@ -22,11 +22,11 @@ const EXCERPT_CHARS_MAX: usize = 32;
 /// The state directory. Without it, nothing is stored.
 #[derive(Clone, Debug)]
 pub(super) struct StateDir {
-    files: Option<SmallFiles<DirDisk>>,
+    files: Option<SmallFiles<DataDisk>>,
 }
 
 impl StateDir {
-    pub(super) const fn new(files: Option<SmallFiles<DirDisk>>) -> Self {
+    pub(super) const fn new(files: Option<SmallFiles<DataDisk>>) -> Self {
         Self { files }
     }
 
@@ -157,12 +157,12 @@ impl StateDir {
     }
 }
 
-fn read(files: &SmallFiles<DirDisk>, file: SmallFile) -> io::Result<Option<String>> {
+fn read(files: &SmallFiles<DataDisk>, file: SmallFile) -> io::Result<Option<String>> {
     check_size(files, file)?;
     Ok(files.read(file)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-fn check_size(files: &SmallFiles<DirDisk>, file: SmallFile) -> io::Result<()> {
+fn check_size(files: &SmallFiles<DataDisk>, file: SmallFile) -> io::Result<()> {
     if files.bytes(file)? > FILE_BYTES_MAX {
         let text = format!("{}: file is too large", files.path(file).display());
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));

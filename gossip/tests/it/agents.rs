@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_gossip::agent::{Config, ask_for_port, start};
 use grapevine_gossip::{Handle, Producer, ProducerId};
-use grapevine_storage::{DirDisk, SmallFiles};
+use grapevine_storage::{DataDisk, SmallFiles};
 use tokio::runtime::Runtime;
 
 use crate::wait::eventually;
@@ -111,8 +111,8 @@ fn a_thousand_topics_reach_everyone() {
     eventually("a newcomer knows them", || newcomer.handle.view().topics().len() == 1000);
 }
 
-fn files_in(dir: &Path) -> SmallFiles<DirDisk> {
-    SmallFiles::new(DirDisk::new(dir), dir)
+fn files_in(dir: &Path) -> SmallFiles<DataDisk> {
+    SmallFiles::new(DataDisk::direct(grapevine_storage::DirDisk::new(dir)), dir)
 }
 
 #[test]

@@ -54,6 +54,7 @@ pub(crate) mod redundancy;
 pub(crate) mod replays;
 pub(crate) mod replication;
 pub(crate) mod requests;
+pub(crate) mod shared_log;
 pub(crate) mod store;
 pub(crate) mod streams;
 pub(crate) mod syncs;

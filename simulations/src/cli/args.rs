@@ -339,6 +339,8 @@ pub enum SetName {
     Sick,
     /// Bugs that make publishers wait for syncs, for the scenario ordinary-day
     Disks,
+    /// Bugs of the shared log, for the scenario broker with the durability fsync
+    SharedLog,
     /// Bugs that hurt consumers behind a gateway, for the scenario gateways
     Gateways,
     /// Bugs that show with many nodes or workers, for the scenario growth

@@ -79,6 +79,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Sick => &[Set::Sick],
             SetName::Growth => &[Set::Growth],
             SetName::Disks => &[Set::Disks],
+            SetName::SharedLog => &[Set::SharedLog],
             SetName::Gateways => &[Set::Gateways],
             SetName::Jobs => &[Set::Jobs],
             SetName::Year => &[Set::Year],

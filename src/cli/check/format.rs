@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use grapevine_replication::ChapterState;
 use grapevine_storage::{
-    ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, LogId, MessageKeys, Reader,
+    ChapterDir, DataDisk, DataPath, DryDisk, Found, Journal, Log, LogId, MessageKeys, Reader,
     Record, SavedTopic, format_1,
 };
 
@@ -70,7 +70,7 @@ fn topics_with(
     Ok(topics)
 }
 
-fn has_record(disk: DirDisk, is_such: fn(&Record<'_>) -> bool) -> io::Result<bool> {
+fn has_record(disk: DataDisk, is_such: fn(&Record<'_>) -> bool) -> io::Result<bool> {
     let (mut log, _) = Log::open(DryDisk(disk), super::options())?;
     let mut is_found = false;
     log.read(log.start(), u64::MAX, &mut |record| {

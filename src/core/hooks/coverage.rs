@@ -125,6 +125,11 @@ pub const POINTS: &[&str] = &[
     "interrupted_export_discarded",
     "node_replaced",
     "forgotten_node_returns",
+    // The shared log.
+    "shared_log_reused",
+    "shared_log_failed",
+    "entries_forgotten",
+    "settling_failed",
     // Homes.
     "home_moved",
     "home_failed_over",

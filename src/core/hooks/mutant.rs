@@ -340,6 +340,13 @@ mutants! {
     D03 BeginsChapterWithSyncs Disks
         "the first publish of a chapter waits for the syncs of its state",
 
+    L01 ReusesSharedLogEarly SharedLog
+        "a file of the shared log is reused before the files with entries in it are synced",
+    L02 KeepsEntriesOfChangedFile SharedLog
+        "the shared log keeps the entries of a file that is cut, or replaced by a new one",
+    L03 TrustsFileAfterFailedSettling SharedLog
+        "after a failed sync of a file, a second sync frees its entries in the shared log",
+
     G01 HoldsNoHangingConsumer Gateways
         "a message that has timed out goes back to its hanging consumer, while another is idle",
     G02 CountsUnseenAttempt Gateways

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::data_disk::{DataDisk, SharedLogLink};
 use crate::data_path::{DataPath, of_path, remove_dir};
 use crate::disk::{Disk, of_file};
 use crate::files::{DirDisk, create_dir, names_in, sync_dir};
@@ -33,6 +34,7 @@ pub struct ChapterDir {
     open_files: Arc<OpenFiles>,
     snapshots: Arc<Snapshots>,
     names: Arc<ChapterNames>,
+    shared_log_link: Arc<SharedLogLink>,
 }
 
 /// What a process knows about the durability of the folders above its chapters.
@@ -51,8 +53,10 @@ impl ChapterDir {
     }
 
     /// The directory as the disk of the chapter's log.
-    pub fn disk(&self) -> DirDisk {
-        DirDisk::in_folder(self.dir.to_path_buf(), &self.dir, &self.open_files, &self.snapshots)
+    pub fn disk(&self) -> DataDisk {
+        let dir = self.dir.to_path_buf();
+        let disk = DirDisk::in_folder(dir, &self.dir, &self.open_files, &self.snapshots);
+        self.shared_log_link.wrap(disk)
     }
 
     /// See [`read_chapter_state`].
@@ -140,6 +144,7 @@ impl DataPath {
             open_files: Arc::clone(self.open_files()),
             snapshots: Arc::clone(self.snapshots()),
             names: Arc::clone(self.chapter_names()),
+            shared_log_link: Arc::clone(self.shared_log_link()),
         }
     }
 }

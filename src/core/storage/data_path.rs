@@ -8,6 +8,7 @@
 //! <data>/backup/                                          see `backup`
 //! <data>/importing/                                       see `staging` and `format`
 //! <data>/reserve                                          see `reserve`
+//! <data>/shared-log.0, shared-log.1                       see `shared_log`
 //! <data>/<name>                                           the node's own; see `small_files`
 //! ```
 //! `topic_folders` has the exact names of the folders of topics.
@@ -22,6 +23,7 @@ use rustix::fs::{FlockOperation, flock};
 use tracing::warn;
 
 use crate::chapter_dir::ChapterNames;
+use crate::data_disk::{DataDisk, SharedLogLink};
 use crate::disk::{Disk as _, of_file};
 use crate::files::{
     DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, remove_file, replace_file, sync_dir,
@@ -46,7 +48,8 @@ pub struct DataPath {
     snapshots: Arc<Snapshots>,
     chapter_names: Arc<ChapterNames>,
     has_recent_settings: Arc<AtomicBool>,
-    small_files: SmallFiles<DirDisk>,
+    shared_log_link: Arc<SharedLogLink>,
+    small_files: SmallFiles<DataDisk>,
 }
 
 /// A directory that this process has locked.
@@ -112,7 +115,8 @@ impl DataPath {
             .map_err(|error| DataPathError::NotWritable { dir: dir.to_owned(), error })?;
         let folders = Arc::new(TopicFolders::find(dir, case).map_err(open_error)?);
         let open_files = Arc::default();
-        let small_files = SmallFiles::new(DirDisk::sharing(dir, Arc::clone(&open_files)), dir);
+        let disk = DataDisk::direct(DirDisk::sharing(dir, Arc::clone(&open_files)));
+        let small_files = SmallFiles::new(disk, dir);
         Ok(Self {
             dir: dir.into(),
             lock: Arc::new(lock),
@@ -123,6 +127,7 @@ impl DataPath {
             has_recent_settings: Arc::new(
                 small_files.path(SmallFile::RecentSettings).exists().into(),
             ),
+            shared_log_link: Arc::new(SharedLogLink::find(dir)),
             small_files,
         })
     }
@@ -141,6 +146,10 @@ impl DataPath {
 
     pub(crate) const fn chapter_names(&self) -> &Arc<ChapterNames> {
         &self.chapter_names
+    }
+
+    pub(crate) const fn shared_log_link(&self) -> &Arc<SharedLogLink> {
+        &self.shared_log_link
     }
 
     /// Writes and removes a file of `bytes` bytes, to test whether the directory is writable.
@@ -186,12 +195,12 @@ impl DataPath {
     }
 
     /// The directory as a disk, for files of the node itself.
-    pub fn disk(&self) -> DirDisk {
-        DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files))
+    pub fn disk(&self) -> DataDisk {
+        DataDisk::direct(DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files)))
     }
 
     /// The files that describe the node and its cluster.
-    pub const fn small_files(&self) -> &SmallFiles<DirDisk> {
+    pub const fn small_files(&self) -> &SmallFiles<DataDisk> {
         &self.small_files
     }
 }
@@ -202,6 +211,7 @@ pub struct TopicDir {
     dir: Arc<Path>,
     open_files: Arc<OpenFiles>,
     snapshots: Arc<Snapshots>,
+    shared_log_link: Arc<SharedLogLink>,
 }
 
 impl TopicDir {
@@ -213,6 +223,7 @@ impl TopicDir {
             dir: dir.into(),
             open_files: Arc::clone(&data_path.open_files),
             snapshots: Arc::clone(&data_path.snapshots),
+            shared_log_link: Arc::clone(&data_path.shared_log_link),
         }
     }
 
@@ -264,16 +275,17 @@ impl TopicDir {
     }
 
     /// The directory as the disk of the topic's log.
-    pub fn disk(&self) -> DirDisk {
+    pub fn disk(&self) -> DataDisk {
         self.disk_in(self.dir.to_path_buf())
     }
 
-    fn disk_in(&self, dir: PathBuf) -> DirDisk {
-        DirDisk::in_folder(dir, &self.dir, &self.open_files, &self.snapshots)
+    fn disk_in(&self, dir: PathBuf) -> DataDisk {
+        let disk = DirDisk::in_folder(dir, &self.dir, &self.open_files, &self.snapshots);
+        self.shared_log_link.wrap(disk)
     }
 
     /// The disks of the topic.
-    pub fn files(&self) -> TopicFiles<DirDisk> {
+    pub fn files(&self) -> TopicFiles<DataDisk> {
         let compacted = self.disk_in(self.dir.join(COMPACTED_DIR));
         TopicFiles { log: self.disk(), compacted, journal: self.disk() }
     }

@@ -27,6 +27,10 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// short one with zeros up to `at`.
     fn overwrite(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// Writes `bytes` at `at` into a file that exists, and keeps the rest of it. Until the next
+    /// sync, a power failure may undo any part of that.
+    fn write_in_place(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()>;
+
     /// Makes a file `len` bytes long, with zeros after its data, which appends then overwrite. A
     /// sync is cheaper if it need not store a new length. The zeros may take no disk space.
     fn preallocate(&self, name: &str, len: u64) -> io::Result<()>;
@@ -65,6 +69,10 @@ pub trait Disk: Clone + Send + Sync + 'static {
 
     /// Closes cached file handles.
     fn close_idle(&self);
+
+    /// The same directory, but with file handles of its own.
+    #[must_use]
+    fn reopen(&self) -> Self;
 }
 
 /// A disk error, with the name of its file.

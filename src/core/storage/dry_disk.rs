@@ -40,6 +40,10 @@ impl<D: Disk> Disk for DryDisk<D> {
         Ok(())
     }
 
+    fn write_in_place(&self, _: &str, _: u64, _: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+
     fn preallocate(&self, _: &str, _: u64) -> io::Result<()> {
         Ok(())
     }
@@ -78,5 +82,9 @@ impl<D: Disk> Disk for DryDisk<D> {
 
     fn close_idle(&self) {
         self.0.close_idle();
+    }
+
+    fn reopen(&self) -> Self {
+        Self(self.0.reopen())
     }
 }

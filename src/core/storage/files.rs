@@ -283,6 +283,14 @@ impl Disk for DirDisk {
         Ok(())
     }
 
+    fn write_in_place(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        let _change = self.before_change();
+        let file = self.open_for_append(name, false)?;
+        let written = Wait::Unlikely.run(|| file.write_all_at(bytes, at));
+        self.forget_synced(name);
+        written
+    }
+
     fn preallocate(&self, name: &str, len: u64) -> io::Result<()> {
         self.shared.has_preallocated.store(true, Ordering::SeqCst);
         self.truncate(name, len)
@@ -355,6 +363,11 @@ impl Disk for DirDisk {
     fn close_idle(&self) {
         self.shared.close_all();
         self.shared.synced.lock().files = Vec::new();
+    }
+
+    fn reopen(&self) -> Self {
+        let Shared { dir, open_files, folder, .. } = &*self.shared;
+        Self::with(dir.clone(), Arc::clone(open_files), folder.clone())
     }
 }
 

@@ -5,6 +5,7 @@
 //! cannot read, and show its text. So a data path has such a note too.
 
 use std::io;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use crate::data_path::{DataPath, of_path};
@@ -23,7 +24,11 @@ const FORMAT_WITH_SUFFIXES: u32 = 3;
 /// Builds of format 3 would start without these. A clean stop writes them to the other files.
 const FORMAT_WITH_RECENT_SETTINGS: u32 = 4;
 
-const FILE: &str = "format";
+/// Any of them, while acknowledged writes may be only in the shared log. Builds of format 4 would
+/// start without these. A clean stop removes that log.
+const FORMAT_WITH_SHARED_LOG: u32 = 5;
+
+pub(crate) const FORMAT_FILE: &str = "format";
 
 /// All notes that keep older builds out begin so. These builds expect a list of topics here.
 const NOTE_START: &str = "{\"topics\":\"this is no import, leave it here: ";
@@ -43,6 +48,16 @@ pub(crate) fn is_note(bytes: &[u8]) -> bool {
     bytes.starts_with(NOTE_START.as_bytes())
 }
 
+fn parse(text: &[u8]) -> Option<u64> {
+    String::from_utf8_lossy(text).trim_matches(|c: char| !c.is_ascii_digit()).parse().ok()
+}
+
+/// Whether the data path `dir` has the format with a shared log, or its format is not known.
+pub(crate) fn may_have_shared_log(dir: &Path) -> bool {
+    let format = read_file(&dir.join(FORMAT_FILE)).ok().flatten().and_then(|text| parse(&text));
+    format.is_none_or(|it| !(FORMAT.into()..FORMAT_WITH_SHARED_LOG.into()).contains(&it))
+}
+
 impl DataPath {
     /// Checks that this build knows the format of the data path.
     ///
@@ -51,24 +66,32 @@ impl DataPath {
     /// A newer build has written it, or the file cannot be read.
     pub fn check_format(&self) -> io::Result<()> {
         let text = self.read_format()?.unwrap_or_default();
-        match String::from_utf8_lossy(&text).trim_matches(|c: char| !c.is_ascii_digit()).parse() {
-            Ok::<u64, _>(format) if format > FORMAT_WITH_RECENT_SETTINGS.into() => {
+        match parse(&text) {
+            Some(format) if format > FORMAT_WITH_SHARED_LOG.into() => {
                 Err(io::Error::other(format!(
                     "the data path has format {format}, and this build reads formats up to \
-                     {FORMAT_WITH_RECENT_SETTINGS}; start the newer Grapevine that wrote it"
+                     {FORMAT_WITH_SHARED_LOG}; start the newer Grapevine that wrote it"
                 )))
             }
-            Ok(_) | Err(_) => Ok(()),
+            Some(_) | None => Ok(()),
         }
     }
 
     fn read_format(&self) -> io::Result<Option<Vec<u8>>> {
-        self.disk().read(FILE).map_err(|error| of_path(&self.dir().join(FILE), error))
+        self.disk().read(FORMAT_FILE).map_err(|error| of_path(&self.dir().join(FORMAT_FILE), error))
     }
 
     /// The format that [`mark_format`](Self::mark_format) would write now. It grows when the first
     /// topic needs that. No I/O.
     pub fn format(&self) -> u32 {
+        if self.shared_log_link().is_marked() {
+            FORMAT_WITH_SHARED_LOG
+        } else {
+            self.format_without_shared_log()
+        }
+    }
+
+    pub(crate) fn format_without_shared_log(&self) -> u32 {
         if self.has_recent_settings().load(Ordering::SeqCst) {
             FORMAT_WITH_RECENT_SETTINGS
         } else if self.folders().has_suffix() {
@@ -93,7 +116,7 @@ impl DataPath {
     pub fn mark_format(&self) -> io::Result<()> {
         let number = format!("{}\n", self.format());
         if self.read_format()?.is_none_or(|text| text != number.as_bytes()) {
-            self.disk().replace(FILE, number.as_bytes(), true)?;
+            self.disk().replace(FORMAT_FILE, number.as_bytes(), true)?;
         }
         self.write_note(NOTE_END)
     }
@@ -104,7 +127,7 @@ impl DataPath {
     ///
     /// The disk's error.
     pub fn mark_format_1(&self) -> io::Result<()> {
-        remove_file(&self.dir().join(FILE))?;
+        remove_file(&self.dir().join(FORMAT_FILE))?;
         if !self.chapters()?.is_empty() {
             return self.write_note(CHAPTER_NOTE_END);
         }
@@ -144,9 +167,9 @@ mod tests {
 
         data_path.mark_format_1().unwrap();
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
-        data_path.disk().replace(FILE, b"5\r\n", false).unwrap();
+        data_path.disk().replace(FORMAT_FILE, b"6\r\n", false).unwrap();
         let error = data_path.check_format().unwrap_err().to_string();
-        assert!(error.contains("has format 5"), "{error}");
+        assert!(error.contains("has format 6"), "{error}");
     }
 
     #[test]

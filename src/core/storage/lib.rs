@@ -33,6 +33,8 @@
 //! | `progress_file` | [`ProgressWrite`], [`FoundProgress`]: the attempts in a chapter |
 //! | `format_1` | the files with that state in format 1 |
 //! | `disk`, `files`, `memory_disk` | [`Disk`], and its two implementations |
+//! | `shared_log` | [`SharedLog`]: the redo log through which all files share their syncs |
+//! | `data_disk` | [`DataDisk`]: a folder of the data path, with its access to that log |
 //! | `device` | [`sync_all`]: syncs of open files, also where macOS refuses its usual way |
 //! | `dry_disk` | [`DryDisk`]: reading without a change |
 //! | `cut_damage` | [`cut_damage()`]: taking damage out |
@@ -70,6 +72,7 @@ mod checked_files;
 mod codec;
 mod cut_damage;
 mod damaged_spans;
+mod data_disk;
 mod data_path;
 mod device;
 mod disk;
@@ -105,6 +108,7 @@ mod salvage;
 mod saved;
 mod segment;
 mod segment_files;
+mod shared_log;
 mod small_files;
 mod snapshot;
 mod staging;
@@ -125,6 +129,7 @@ pub use checked_files::{EPOCH_MARK, Fault, is_lost};
 pub use codec::DecodeError;
 pub use cut_damage::cut_damage;
 pub use damaged_spans::DamagedSpan;
+pub use data_disk::DataDisk;
 pub use data_path::{DataPath, DataPathError, TopicDir};
 pub use device::sync_all;
 pub use disk::{Disk, SyncHandle};
@@ -157,6 +162,7 @@ pub use saved::{
     SavedChapter, SavedCursor, SavedMessage, SavedPosition, SavedTopic,
 };
 pub use segment::SegmentInfo;
+pub use shared_log::{Redo, SharedDisk, SharedFile, SharedHandle, SharedLog, SharedLogOptions};
 pub use small_files::{SharedText, SmallFile, SmallFiles};
 pub use staging::Staging;
 pub use waiting::{Runner, Wait, set_runner};

@@ -9,6 +9,9 @@ use parking_lot::Mutex;
 
 use crate::disk::{Disk, SyncHandle};
 
+/// A power failure decides for each piece of this many bytes whether a write in place stays.
+const SECTOR_BYTES: usize = 128;
+
 /// A [`Disk`] in memory that can lose power, be killed, run full and fail.
 ///
 /// Clones are the same disk. After a *process kill* everything appended is still there: just open
@@ -45,6 +48,8 @@ struct File {
     synced: usize,
     /// Ranges below `synced` that a failed sync has lost.
     lost: Vec<Range<usize>>,
+    /// What the device has of the synced bytes that were written again, by offset, oldest first.
+    rewritten: Vec<(usize, Vec<u8>)>,
     /// Whether the directory on the device has its name.
     is_named: bool,
     /// The old content, which a power failure may restore after an unsynced replacement.
@@ -65,6 +70,7 @@ impl MemoryDisk {
     pub fn crash(&self, keep: &mut dyn FnMut(u64) -> u64) {
         let mut state = self.state.lock();
         state.files.retain(|_, file| {
+            file.undo_rewrites(keep);
             let is_there = match file.before.take() {
                 Some(before) => file.crash_after_rename(before, keep),
                 None => file.crash_after_appends(keep),
@@ -118,6 +124,12 @@ impl MemoryDisk {
     /// The bytes that those calls asked for.
     pub fn bytes_read(&self) -> u64 {
         self.state.lock().bytes_read
+    }
+
+    /// Whether a failed sync has lost bytes that the file still seems to have.
+    #[cfg(test)]
+    pub(crate) fn has_lost_pages(&self, name: &str) -> bool {
+        self.state.lock().files.get(name).is_some_and(|file| !file.lost.is_empty())
     }
 
     /// Changes a file without a write, as a failing device would.
@@ -180,6 +192,38 @@ impl File {
         for lost in self.lost.iter_mut() {
             lost.end = lost.end.min(len);
         }
+        self.rewritten.retain(|(at, _)| *at < len);
+        for (at, old) in &mut self.rewritten {
+            old.truncate(len - *at);
+        }
+    }
+
+    /// Notes that the bytes in `range` are about to be written again.
+    fn note_rewrite(&mut self, range: Range<usize>) {
+        let range = range.start.min(self.synced)..range.end.min(self.synced);
+        for at in range.clone().step_by(SECTOR_BYTES) {
+            let sector = at..range.end.min(at + SECTOR_BYTES);
+            let mut old = self.bytes[sector.clone()].to_vec();
+            for lost in &self.lost {
+                let [from, to] = [lost.start, lost.end].map(|it| it.clamp(at, sector.end) - at);
+                old[from..to].fill(0);
+            }
+            self.rewritten.push((at, old));
+        }
+        // These pages are dirty again, so the next sync writes them.
+        let outside = |lost: Range<usize>| {
+            [lost.start..lost.end.min(range.start), lost.start.max(range.end)..lost.end]
+        };
+        let lost = std::mem::take(&mut self.lost).into_iter().flat_map(outside);
+        self.lost = lost.filter(|it| !it.is_empty()).collect();
+    }
+
+    /// Applies a power failure to the writes in place.
+    fn undo_rewrites(&mut self, keep: &mut dyn FnMut(u64) -> u64) {
+        for (at, old) in std::mem::take(&mut self.rewritten).into_iter().rev() {
+            let kept = (keep(old.len() as u64) as usize).min(old.len());
+            self.bytes[at + kept..at + old.len()].copy_from_slice(&old[kept..]);
+        }
     }
 
     /// Applies a power failure to the unsynced bytes. Returns whether the file is still there.
@@ -209,6 +253,9 @@ impl File {
     /// The least that a power failure leaves of the file.
     fn on_device(&self) -> Vec<u8> {
         let mut bytes = self.bytes[..self.synced].to_vec();
+        for (at, old) in self.rewritten.iter().rev() {
+            bytes[*at..at + old.len()].copy_from_slice(old);
+        }
         for lost in self.lost.iter() {
             bytes[lost.clone()].fill(0);
         }
@@ -217,6 +264,8 @@ impl File {
 
     /// Applies a failed sync to the file.
     fn lose(&mut self) {
+        let rewritten = std::mem::take(&mut self.rewritten);
+        self.lost.extend(rewritten.into_iter().map(|(at, old)| at..at + old.len()));
         let len = self.bytes.len();
         if self.synced < len {
             self.lost.push(self.synced..len);
@@ -231,7 +280,9 @@ impl File {
             if lost.end == self.bytes.len() && keep(lost.len() as u64) == 0 {
                 self.bytes.truncate(lost.start);
             } else {
-                self.bytes[lost].fill(0);
+                // Another range may have taken the end of the file with it.
+                let len = self.bytes.len();
+                self.bytes[lost.start.min(len)..lost.end.min(len)].fill(0);
             }
         }
     }
@@ -271,6 +322,21 @@ impl Disk for MemoryDisk {
             return Err(error);
         }
         let file = state.files.entry(name.to_owned()).or_default();
+        file.bytes.resize(len.max(end), 0);
+        file.bytes[at..end].copy_from_slice(bytes);
+        Ok(())
+    }
+
+    fn write_in_place(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let at = usize::try_from(at).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let end = at + bytes.len();
+        let len = state.existing(name)?.bytes.len();
+        if let (_, Some(error)) = state.allowance(end.saturating_sub(len)) {
+            return Err(error);
+        }
+        let file = state.existing(name)?;
+        file.note_rewrite(at..end);
         file.bytes.resize(len.max(end), 0);
         file.bytes[at..end].copy_from_slice(bytes);
         Ok(())
@@ -376,6 +442,10 @@ impl Disk for MemoryDisk {
     }
 
     fn close_idle(&self) {}
+
+    fn reopen(&self) -> Self {
+        self.clone()
+    }
 }
 
 /// Files of a [`MemoryDisk`] to sync, which makes them safe from [`MemoryDisk::crash`].
@@ -407,6 +477,7 @@ impl SyncHandle for MemoryHandle {
         for (name, len) in &self.names {
             if let Some(file) = state.files.get_mut(name) {
                 file.synced = file.synced.max(*len).min(file.bytes.len());
+                file.rewritten.clear();
                 file.is_named = true;
                 file.before = None;
             }

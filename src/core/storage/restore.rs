@@ -53,7 +53,7 @@ impl DataPath {
 }
 
 /// The file's length gives the number of prefixes, so that no damage can make it mean none.
-fn prefix_in(files: &SmallFiles<DirDisk>) -> io::Result<Option<String>> {
+fn prefix_in<D: crate::Disk>(files: &SmallFiles<D>) -> io::Result<Option<String>> {
     let file = files.read(SmallFile::SeparateCluster)?;
     Ok(file.map(|file| COPY_PREFIX.repeat((file.len() / COPY_PREFIX.len()).max(1))))
 }

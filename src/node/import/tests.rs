@@ -17,7 +17,7 @@ use grapevine_broker::{
 use grapevine_clock::Clock;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    CacheBudget, DataPath, DirDisk, Journal, Log, LogOptions, Mode, SavedTopic,
+    CacheBudget, DataDisk, DataPath, Journal, Log, LogOptions, Mode, SavedTopic,
 };
 
 const LIMITS: ImportLimits = ImportLimits {
@@ -35,7 +35,7 @@ fn ids() -> IdSource {
 }
 
 /// Loads a topic as a node does, with its channels.
-fn load(data_path: &DataPath, name: &str) -> (Topic<DirDisk>, SavedTopic) {
+fn load(data_path: &DataPath, name: &str) -> (Topic<DataDisk>, SavedTopic) {
     let dir = data_path.topic_dir(name);
     let options = LogOptions {
         mode: Mode::WriteThrough,
@@ -69,7 +69,7 @@ impl Signal for Quiet {
 }
 
 /// Resumes a topic and a channel. Returns all messages that the channel delivers.
-fn drain(topic: &mut Topic<DirDisk>, channel: &str) -> Delivered {
+fn drain(topic: &mut Topic<DataDisk>, channel: &str) -> Delivered {
     let now = Clock::start().now();
     let mut wakes = Wakes::default();
     let consumer = ConsumerSettings {
@@ -178,7 +178,7 @@ fn pauses_and_what_is_not_released_stay_as_they_were() {
 
     let data_path = DataPath::open(folder.path()).unwrap();
     let now = Clock::start().now();
-    let stats = |topic: &mut Topic<DirDisk>| topic.stats(now, &|_| true);
+    let stats = |topic: &mut Topic<DataDisk>| topic.stats(now, &|_| true);
     let (mut topic, state) = load(&data_path, "p");
     assert!(state.is_paused);
     let shown = stats(&mut topic);

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use grapevine_broker::IdSource;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, DirDisk, Journal, Jump, Log, LogId, LogOptions, Mode, Position,
+    Batch, CacheBudget, DataDisk, Journal, Jump, Log, LogId, LogOptions, Mode, Position,
     SavedChannel, SavedCursor, SavedMessage, SavedTopic, StoredMessage, TopicDir, format_1,
 };
 use serde::{Deserialize, Serialize};
@@ -155,7 +155,7 @@ struct Writer<'a> {
     dir: &'a TopicDir,
     limits: &'a ImportLimits,
     startup: &'a Startup,
-    log: Log<DirDisk>,
+    log: Log<DataDisk>,
     batch: Batch,
     ids: OriginalIds<'a>,
     sections: Vec<Section>,

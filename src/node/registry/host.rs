@@ -9,7 +9,7 @@ use grapevine_broker::{Deleted, FileOptions, IdSource, Now, TopicOwner, Wakes};
 use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Capacity, Chapter, HomeRole, Queue, ReplicaTarget, Replicator};
-use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions, SmallFiles, Wait};
+use grapevine_storage::{ChapterDir, DataDisk, LockGuard, LogOptions, SmallFiles, Wait};
 use parking_lot::MutexGuard;
 use tracing::warn;
 
@@ -126,7 +126,7 @@ impl Host for Registry {
         self.chapter_dir(chapter).path().exists()
     }
 
-    fn chapter_disk(&self, chapter: &Chapter) -> io::Result<DirDisk> {
+    fn chapter_disk(&self, chapter: &Chapter) -> io::Result<DataDisk> {
         Ok(self.chapter_dir(chapter).disk())
     }
 
@@ -143,7 +143,7 @@ impl Host for Registry {
         self.chapter_dir(chapter).remove_all()
     }
 
-    fn small_files(&self) -> &SmallFiles<DirDisk> {
+    fn small_files(&self) -> &SmallFiles<DataDisk> {
         self.data_path().small_files()
     }
 

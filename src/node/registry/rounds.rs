@@ -133,6 +133,7 @@ impl Registry {
     /// Writes and syncs all changes. The node ends after this.
     pub(crate) fn save_all(&self) {
         self.save_topics();
+        self.close_shared_log();
         in_parallel(&self.all_topics(), |topic| topic.storage().write_end_marks());
         in_parallel(&self.executor().replica_logs(), |replica| replica.write_end_mark());
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use grapevine_config::{Address, GossipOptions, Options};
 use grapevine_gossip::{Handle, Producer, agent};
 use grapevine_net::{sockets, task};
-use grapevine_storage::{DirDisk, SmallFiles};
+use grapevine_storage::{DataDisk, SmallFiles};
 use tracing::{info, warn};
 
 use self::keys::KeyFile;
@@ -37,7 +37,7 @@ pub(crate) struct Membership<'a> {
     /// Whether the operator has chosen the port.
     pub(crate) is_port_named: bool,
     /// The files with the node's identity. Without them, the identity changes with each start.
-    pub(crate) files: Option<&'a SmallFiles<DirDisk>>,
+    pub(crate) files: Option<&'a SmallFiles<DataDisk>>,
     /// Whether topics are on disk.
     pub(crate) has_topics: bool,
     /// Whether the data path is a backup, on which no node has run yet.

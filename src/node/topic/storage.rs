@@ -4,7 +4,7 @@ use std::io;
 
 use grapevine_broker::StoredTopic;
 use grapevine_protocol::TopicName;
-use grapevine_storage::DirDisk;
+use grapevine_storage::DataDisk;
 use tracing::error;
 
 use super::Owner;
@@ -14,14 +14,14 @@ use crate::registry::Registry;
 #[derive(Clone, Copy)]
 pub(crate) struct Storage<'a> {
     name: &'a TopicName,
-    core: &'a StoredTopic<DirDisk>,
+    core: &'a StoredTopic<DataDisk>,
     registry: &'a Registry,
 }
 
 impl<'a> Storage<'a> {
     pub(super) const fn new(
         name: &'a TopicName,
-        core: &'a StoredTopic<DirDisk>,
+        core: &'a StoredTopic<DataDisk>,
         registry: &'a Registry,
     ) -> Self {
         Self { name, core, registry }

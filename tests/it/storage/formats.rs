@@ -156,9 +156,9 @@ fn replicas_of_format_1_are_delivered_by_their_writer_and_by_their_replica() {
 #[test]
 fn a_later_format_is_refused_by_its_number() {
     let node = prepare("side-log", &[]);
-    std::fs::write(node.data_path().join("format"), "5\n").expect("a file");
+    std::fs::write(node.data_path().join("format"), "6\n").expect("a file");
     let outcome = run_to_exit(node.command());
-    assert!(outcome.stderr.contains("the data path has format 5"), "{}", outcome.stderr);
+    assert!(outcome.stderr.contains("the data path has format 6"), "{}", outcome.stderr);
     assert!(outcome.code == Some(1) && !node.data_path().join("topics/t.topic/journal").exists());
 }
 

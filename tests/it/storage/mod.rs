@@ -5,5 +5,6 @@ mod formats;
 mod import;
 mod ordinary_day;
 pub(crate) mod restart;
+mod shared_log;
 mod small_files;
 mod stalls;

@@ -74,8 +74,13 @@ fn with_fsync_a_connection_syncs_all_its_topics_at_once_and_reads_on() {
     }
     disk.begin();
     publisher.send(&[command("PUB a", Some(b"y")), command("PUB b", Some(b"y"))].concat());
+    // One of them hangs in the shared log, so the other one soon syncs its own file.
     eventually("both syncs have begun", || {
-        ["a", "b"].iter().all(|it| has_hanging_sync(&node, it, ".seg"))
+        ["a", "b"].iter().any(|it| has_hanging_sync(&node, it, ".seg"))
+            && node
+                .log()
+                .lines()
+                .any(|it| it.starts_with("sync hangs") && it.contains("shared-log"))
     });
     assert_eq!(publisher.frame_or_silence(Duration::from_millis(50)), Frame::Silence);
     disk.end();
@@ -88,7 +93,7 @@ fn with_fsync_a_connection_syncs_all_its_topics_at_once_and_reads_on() {
         publisher.command("PUB a", Some(b"z"));
         assert_eq!(publisher.frame_or_silence(Duration::from_millis(50)), Frame::Silence);
         publisher.command("PUB later", Some(b"z"));
-        assert_eq!(publisher.frame_or_silence(Duration::from_millis(200)), Frame::Silence);
+        assert_eq!(publisher.frame_or_silence(Duration::from_millis(700)), Frame::Silence);
         let has_begun = has_hanging_sync(&node, "later", ".seg");
         disk.end();
         publisher.expect_ok();

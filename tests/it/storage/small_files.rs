@@ -30,7 +30,7 @@ fn content(node: &Nsqd, file: &str) -> String {
 }
 
 /// The exit code and the output of `grapevine check`.
-fn check(node: &Nsqd, flags: &[&str]) -> (Option<i32>, String) {
+pub(super) fn check(node: &Nsqd, flags: &[&str]) -> (Option<i32>, String) {
     let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
     command.arg("check").args(flags).arg(node.data_path());
     let outcome = run_to_exit(command);

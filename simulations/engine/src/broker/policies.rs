@@ -14,6 +14,7 @@ use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 use super::names;
 use super::observer::Place;
 use super::process::Process;
+use super::shared_log::SimulatedDisk;
 use super::store::Store;
 use crate::plan::{BrokerPlan, HomePolicy, QueuePolicy};
 
@@ -192,7 +193,11 @@ impl Process {
 }
 
 /// The numbers of all messages that a queue has.
-fn left(core: &mut Topic<MemoryDisk>, channel: Option<u32>, now: Now) -> io::Result<BTreeSet<u64>> {
+fn left(
+    core: &mut Topic<SimulatedDisk>,
+    channel: Option<u32>,
+    now: Now,
+) -> io::Result<BTreeSet<u64>> {
     let mut left = BTreeSet::new();
     let limits = PeekLimits { messages_max: usize::MAX, body_bytes_max: NUMBER_BYTES_MAX };
     if let Some(channel) = channel.map(names::channel) {

@@ -12,10 +12,11 @@ use grapevine_broker::{
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_replication::{Chapter, ShortageWait};
-use grapevine_storage::{Batch, CacheBudget, LogId, MemoryDisk, Mode, Position, Syncing};
+use grapevine_storage::{Batch, CacheBudget, LogId, Mode, Position, Syncing};
 
 use super::names;
 use super::policies::Counted;
+use super::shared_log::{SimulatedDisk, SimulatedLog};
 use super::store::Store;
 use replication::Replication;
 
@@ -43,7 +44,7 @@ const CACHE_BYTES_MAX: u64 = 16 * 1024;
 pub(super) struct Hosted {
     pub(super) stored: Arc<SimulatedTopic>,
     /// A sync under way, and the offset up to which it reaches.
-    syncing: Option<(io::Result<Option<Syncing<MemoryDisk>>>, u64)>,
+    syncing: Option<(io::Result<Option<Syncing<SimulatedDisk>>>, u64)>,
     waited: Waited,
     /// Whether the last checkpoint was written.
     is_saved: bool,
@@ -66,6 +67,7 @@ pub(crate) struct Process {
     pub(super) options: Options,
     settings: Arc<Settings>,
     cache: Arc<CacheBudget>,
+    shared_log: SimulatedLog,
     woken: Arc<Woken>,
     conns: u64,
     /// Requests that wait for the first answer from the cluster.
@@ -107,7 +109,7 @@ impl std::fmt::Debug for Process {
 }
 
 impl Process {
-    fn empty(options: Options, ids: IdSource) -> Self {
+    fn empty(options: Options, ids: IdSource, shared_log: SimulatedLog) -> Self {
         let mem_queue_size = match options.mode {
             Mode::WriteBehind { messages_max } => messages_max,
             Mode::WriteThrough | Mode::MemoryOnly => 10_000,
@@ -128,6 +130,7 @@ impl Process {
             options,
             settings: Arc::new(settings),
             cache: Arc::new(CacheBudget::new(CACHE_BYTES_MAX)),
+            shared_log,
             woken: Arc::default(),
             conns: 0,
             waiting_requests: Vec::new(),
@@ -216,7 +219,8 @@ impl Process {
         };
         let options = self.file_options(Some(topic));
         let settings = Arc::clone(&self.settings);
-        let stored = StoredTopic::create(names::topic(topic), dir.files(), options, settings)?;
+        let files = self.shared_log.topic_files(topic, &dir);
+        let stored = StoredTopic::create(names::topic(topic), files, options, settings)?;
         stored.lock().set_policies(&self.options.policies);
         let mut hosted = Hosted::new(topic, stored);
         hosted.is_saved = hosted.stored.save(now, &NoLog);
@@ -303,14 +307,14 @@ impl Process {
     fn with<R>(
         &self,
         topic: u32,
-        work: impl FnOnce(&mut Topic<MemoryDisk>, &mut Wakes) -> R,
+        work: impl FnOnce(&mut Topic<SimulatedDisk>, &mut Wakes) -> R,
     ) -> Option<R> {
         Some(self.topic(topic)?.with(work))
     }
 }
 
 impl Hosted {
-    fn new(number: u32, stored: StoredTopic<MemoryDisk>) -> Self {
+    fn new(number: u32, stored: StoredTopic<SimulatedDisk>) -> Self {
         // Channels hold little here, but must save their changes like those that hold much.
         stored.lock().set_whole_bytes_max(0);
         Self {

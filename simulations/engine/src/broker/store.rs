@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::io;
 
 use grapevine_replication::{Capacity, Chapter};
-use grapevine_storage::{Disk as _, MemoryDisk, TopicFiles};
+use grapevine_storage::{Disk as _, MemoryDisk};
 
 use super::disk_space::DiskSpace;
-use super::names;
+use super::{names, shared_log};
 use crate::plan::DiskTrouble;
 use crate::rng::Draw;
 
@@ -33,12 +33,6 @@ pub(crate) struct TopicDir {
 }
 
 impl TopicDir {
-    /// The disks of the topic.
-    pub(crate) fn files(&self) -> TopicFiles<MemoryDisk> {
-        let log = self.main.clone();
-        TopicFiles { log, compacted: self.compacted.clone(), journal: self.main.clone() }
-    }
-
     fn disks(&self) -> [&MemoryDisk; 2] {
         [&self.main, &self.compacted]
     }
@@ -59,18 +53,21 @@ struct Content {
     chapters: BTreeMap<Chapter, TopicDir>,
     /// Files of the node itself.
     node: MemoryDisk,
+    /// The files of its shared log.
+    shared_log: MemoryDisk,
 }
 
 impl Content {
     fn snapshot(&self) -> Self {
         let topics = self.topics.iter().map(|(&topic, dir)| (topic, dir.snapshot())).collect();
         let chapters = self.chapters.iter().map(|(chapter, dir)| (chapter.clone(), dir.snapshot()));
-        Self { topics, chapters: chapters.collect(), node: self.node.snapshot() }
+        let [node, shared_log] = [&self.node, &self.shared_log].map(MemoryDisk::snapshot);
+        Self { topics, chapters: chapters.collect(), node, shared_log }
     }
 
     fn disks(&self) -> impl Iterator<Item = &MemoryDisk> {
         let dirs = self.topics.values().chain(self.chapters.values());
-        dirs.flat_map(TopicDir::disks).chain([&self.node])
+        dirs.flat_map(TopicDir::disks).chain([&self.node, &self.shared_log])
     }
 }
 
@@ -165,7 +162,7 @@ impl Store {
     /// Flips a bit in one of the files, or turns a block of it to zeros. Returns the chapter, if
     /// the file belongs to one.
     pub(crate) fn rot(&self, draw: Draw) -> Option<Chapter> {
-        let Content { topics, chapters, node } = &self.content;
+        let Content { topics, chapters, node, .. } = &self.content;
         let others =
             topics.values().flat_map(TopicDir::disks).chain([node]).map(|disk| (None, disk));
         let disks = chapters.iter().map(|(chapter, dir)| (Some(chapter), &dir.main)).chain(others);
@@ -265,6 +262,11 @@ impl Store {
         self.content.node.clone()
     }
 
+    /// The files of its shared log.
+    pub(crate) fn shared_log(&self) -> MemoryDisk {
+        self.content.shared_log.clone()
+    }
+
     /// Sets the troubles of the disk.
     pub(crate) fn set_troubles(&mut self, troubles: &[DiskTrouble], draw: Draw) {
         self.is_full = troubles.contains(&DiskTrouble::Full);
@@ -322,6 +324,22 @@ impl Store {
         let has_files = |dir: &TopicDir| dir.main.list().is_ok_and(|names| !names.is_empty());
         self.content.topics.retain(|_, dir| has_files(dir));
         self.content.chapters.retain(|_, dir| has_files(dir));
+        self.recover_at_once();
+    }
+
+    /// Does the next start's work with the shared log now, on a disk without troubles. The rules
+    /// read the files of a node that is down, and must find there what that start will.
+    fn recover_at_once(&self) {
+        if self.content.shared_log.list().is_ok_and(|names| names.is_empty()) {
+            return;
+        }
+        for disk in self.content.disks() {
+            Self::default().trouble(disk, 0);
+        }
+        shared_log::recover(self).expect("a disk without troubles takes every write");
+        for disk in self.content.disks() {
+            self.trouble(disk, 0);
+        }
     }
 
     /// Deletes everything.

@@ -38,6 +38,8 @@ pub enum Set {
     Sick,
     /// Bugs that make publishers wait for syncs, found by the scenario `ordinary-day`.
     Disks,
+    /// Bugs of the shared log, found by the scenario `broker` with `durability = "fsync"`.
+    SharedLog,
     /// Bugs that hurt consumers behind a gateway, found by the scenario `gateways`.
     Gateways,
     /// Bugs that show with many nodes or workers, found by the scenario `growth`.

@@ -7,6 +7,7 @@ use grapevine_broker::{ChannelStats, IdSource, Notice, Now, StoredTopic, TopicOw
 
 use super::{Hosted, Options, Process};
 use crate::broker::names;
+use crate::broker::shared_log::{self, SimulatedLog};
 use crate::broker::store::Store;
 
 /// Ignores all events: a simulated node has no log.
@@ -21,13 +22,16 @@ impl Process {
     pub(crate) fn start(store: &Store, options: Options, now: Now) -> io::Result<Self> {
         let mark = IdSource::load_mark(&store.node())?;
         let ids = IdSource::new(options.id_bits, mark.unwrap_or(0).max(options.id_floor));
-        let mut process = Self::empty(options, ids);
+        shared_log::recover(store)?;
+        let shared_log = SimulatedLog::open(store, options.is_fsync, now);
+        let mut process = Self::empty(options, ids, shared_log);
         for topic in store.topics() {
             let Some(dir) = store.dir(topic) else { continue };
             let options = process.file_options(Some(topic));
             let settings = Arc::clone(&process.settings);
             let name = names::topic(topic);
-            let loaded = StoredTopic::load(name, dir.files(), options, settings, now, &NoLog);
+            let files = process.shared_log.topic_files(topic, &dir);
+            let loaded = StoredTopic::load(name, files, options, settings, now, &NoLog);
             let (stored, highest_id) = loaded?;
             process.ids.raise(highest_id);
             stored.lock().set_policies(&process.options.policies);
@@ -63,7 +67,8 @@ impl Process {
     }
 
     /// The part of a round that concerns the node.
-    pub(crate) fn round_of_node(&mut self, store: &Store) {
+    pub(crate) fn round_of_node(&mut self, store: &Store, now: Now) {
+        self.shared_log.settle(now);
         if self.ids.high_water() != self.saved_ids {
             drop(self.save_ids(store));
         }
@@ -90,6 +95,10 @@ impl Process {
             }
         }
         drop(self.save_ids(store));
+        self.shared_log.close();
+        for hosted in self.topics.values() {
+            hosted.stored.write_end_marks(&NoLog);
+        }
         flushed
     }
 

@@ -11,13 +11,12 @@ use grapevine_executor::{Executor, ExecutorState, Host, HostedTopic as _};
 use grapevine_hooks::buggify;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Capacity, Chapter, PauseScope, Queue, ReplicaTarget, Replicator};
-use grapevine_storage::{
-    CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk, SmallFiles,
-};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, SmallFiles};
 
 use super::files::NoLog;
 use super::replication::Replication;
 use super::{Process, SimulatedTopic};
+use crate::broker::shared_log::{SimulatedDisk, SimulatedLog};
 use crate::broker::store::Store;
 use crate::broker::{NameChange, names};
 
@@ -27,6 +26,7 @@ pub(crate) struct Machine<'a> {
     store: RefCell<&'a mut Store>,
     replication: Rc<Replication>,
     ids: Arc<IdSource>,
+    shared_log: SimulatedLog,
     now: Now,
     /// The channels that the cluster knows for a topic.
     known_channels: &'a dyn Fn(u32) -> Vec<u32>,
@@ -42,9 +42,10 @@ impl<'a> Machine<'a> {
     ) -> Option<Self> {
         let replication = Rc::clone(process.replication.as_ref()?);
         let ids = Arc::clone(&process.ids);
+        let shared_log = process.shared_log.clone();
         let process = RefCell::new(process);
         let store = RefCell::new(store);
-        Some(Self { process, store, replication, ids, now, known_channels })
+        Some(Self { process, store, replication, ids, shared_log, now, known_channels })
     }
 }
 
@@ -177,8 +178,9 @@ impl Host for Machine<'_> {
         self.store.borrow().chapter_dir(chapter).is_some()
     }
 
-    fn chapter_disk(&self, chapter: &Chapter) -> io::Result<MemoryDisk> {
-        Ok(self.store.borrow_mut().create_chapter_dir(chapter)?.main)
+    fn chapter_disk(&self, chapter: &Chapter) -> io::Result<SimulatedDisk> {
+        let dir = self.store.borrow_mut().create_chapter_dir(chapter)?;
+        Ok(self.shared_log.chapter_disk(chapter, &dir))
     }
 
     fn create_chapter(&self, chapter: &Chapter) -> io::Result<()> {
@@ -199,7 +201,7 @@ impl Host for Machine<'_> {
         Ok(())
     }
 
-    fn small_files(&self) -> &SmallFiles<MemoryDisk> {
+    fn small_files(&self) -> &SmallFiles<SimulatedDisk> {
         self.replication.small_files()
     }
 
@@ -292,12 +294,15 @@ impl Host for Machine<'_> {
     fn with_topic<R>(
         &self,
         topic: &Arc<SimulatedTopic>,
-        work: impl FnOnce(&mut Topic<MemoryDisk>, Now, &mut Wakes) -> R,
+        work: impl FnOnce(&mut Topic<SimulatedDisk>, Now, &mut Wakes) -> R,
     ) -> R {
         topic.with(|core, wakes| work(core, self.now, wakes))
     }
 
-    fn try_lock<'t>(&self, topic: &'t SimulatedTopic) -> Option<LockGuard<'t, Topic<MemoryDisk>>> {
+    fn try_lock<'t>(
+        &self,
+        topic: &'t SimulatedTopic,
+    ) -> Option<LockGuard<'t, Topic<SimulatedDisk>>> {
         // At a real node, another thread may hold the lock for longer than the driver waits.
         let is_busy = buggify!("topic_busy", self.now.mono.0, u64::from(topic.number()));
         (!is_busy).then(|| topic.lock())

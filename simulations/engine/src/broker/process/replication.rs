@@ -9,10 +9,11 @@ use grapevine_executor::ExecutorState;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, Config, ReplicaTarget, Replicator};
-use grapevine_storage::{Finished, MemoryDisk, SmallFiles};
+use grapevine_storage::{Finished, SmallFiles};
 
 use super::{Process, SimulatedTopic, TopicOptions};
 use crate::broker::names;
+use crate::broker::shared_log::SimulatedDisk;
 
 /// `--replicas` and the flags beside it.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +27,7 @@ pub(crate) struct ReplicationOptions {
 pub(crate) struct Replication {
     replicator: RefCell<Replicator>,
     replicas: ExecutorState<SimulatedTopic>,
-    small_files: SmallFiles<MemoryDisk>,
+    small_files: SmallFiles<SimulatedDisk>,
     wanted: ReplicaTarget,
     named_topics: Vec<TopicOptions>,
 }
@@ -40,7 +41,7 @@ impl Replication {
         &self.replicas
     }
 
-    pub(crate) const fn small_files(&self) -> &SmallFiles<MemoryDisk> {
+    pub(crate) const fn small_files(&self) -> &SmallFiles<SimulatedDisk> {
         &self.small_files
     }
 
@@ -56,7 +57,7 @@ impl Replication {
 
 impl Process {
     /// Gives the process a replicator, if messages have replicas.
-    pub(crate) fn start_replication(&mut self, me: NodeId, epoch: u64, disk: MemoryDisk) {
+    pub(crate) fn start_replication(&mut self, me: NodeId, epoch: u64, disk: SimulatedDisk) {
         self.replication = self.options.replication.map(|ReplicationOptions { wanted, config }| {
             let replicator = RefCell::new(Replicator::new(me, epoch, config));
             let replicas = ExecutorState::new(me, config);

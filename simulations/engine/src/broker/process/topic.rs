@@ -5,21 +5,21 @@ use std::ops::Deref;
 use grapevine_broker::{StoredTopic, Topic, Wakes};
 use grapevine_executor::{Acknowledged, HostedTopic, TopicFlags, Waiters};
 use grapevine_protocol::TopicName;
-use grapevine_storage::MemoryDisk;
 use parking_lot::Mutex;
 
 use crate::broker::names;
+use crate::broker::shared_log::SimulatedDisk;
 
 /// The broker's topic with its name.
 pub(crate) struct SimulatedTopic {
     number: u32,
     name: TopicName,
-    stored: StoredTopic<MemoryDisk>,
+    stored: StoredTopic<SimulatedDisk>,
     flags: TopicFlags,
 }
 
 impl SimulatedTopic {
-    pub(super) fn new(number: u32, stored: StoredTopic<MemoryDisk>) -> Self {
+    pub(super) fn new(number: u32, stored: StoredTopic<SimulatedDisk>) -> Self {
         Self { number, name: names::topic(number), stored, flags: TopicFlags::default() }
     }
 
@@ -28,7 +28,10 @@ impl SimulatedTopic {
     }
 
     /// Runs `work` under the lock, then wakes the consumers concerned.
-    pub(crate) fn with<R>(&self, work: impl FnOnce(&mut Topic<MemoryDisk>, &mut Wakes) -> R) -> R {
+    pub(crate) fn with<R>(
+        &self,
+        work: impl FnOnce(&mut Topic<SimulatedDisk>, &mut Wakes) -> R,
+    ) -> R {
         self.stored.touch();
         let mut wakes = Wakes::default();
         let result = work(&mut self.stored.lock(), &mut wakes);
@@ -39,7 +42,7 @@ impl SimulatedTopic {
 }
 
 impl Deref for SimulatedTopic {
-    type Target = StoredTopic<MemoryDisk>;
+    type Target = StoredTopic<SimulatedDisk>;
 
     fn deref(&self) -> &Self::Target {
         &self.stored
@@ -47,14 +50,14 @@ impl Deref for SimulatedTopic {
 }
 
 impl HostedTopic for SimulatedTopic {
-    type Disk = MemoryDisk;
+    type Disk = SimulatedDisk;
     type Waiters = Polled;
 
     fn name(&self) -> &TopicName {
         &self.name
     }
 
-    fn stored(&self) -> &StoredTopic<MemoryDisk> {
+    fn stored(&self) -> &StoredTopic<SimulatedDisk> {
         &self.stored
     }
 

@@ -130,7 +130,7 @@ impl World<'_> {
         let now = self.broker_now(index);
         let host = &mut b.hosts[index];
         let Some(process) = &mut host.process else { return Ok(()) };
-        process.round_of_node(&host.store);
+        process.round_of_node(&host.store, now);
         for topic in process.topics() {
             let is_disk_full = self.frees_all_finished(b, LocalTopic { node: index, topic });
             let host = &mut b.hosts[index];

@@ -15,6 +15,7 @@ use crate::broker::ledger::Survival;
 use crate::broker::policies::numbers_in;
 use crate::broker::process::{Machine, SimulatedTopic};
 use crate::broker::replication::places_in;
+use crate::broker::shared_log::SimulatedDisk;
 use crate::broker::{Brokers, LocalTopic, NameChange, names};
 use crate::oracle::violation;
 use crate::world::{World, nanos};
@@ -74,7 +75,11 @@ impl World<'_> {
         host.answers_received.clear();
         host.publishers.clear();
         for process in host.process.iter_mut() {
-            process.start_replication(node.id, node.epoch, host.store.node());
+            process.start_replication(
+                node.id,
+                node.epoch,
+                SimulatedDisk::direct(host.store.node()),
+            );
         }
         let has_roles = b.plan.may_have_homes()
             || b.rules.retention.is_some()
@@ -152,6 +157,7 @@ impl World<'_> {
                 }
             }
             if is_due(executor.alive_period()) {
+                executor.free_small_segments();
                 executor.note_alive();
             }
             if is_due(SCRUB_PERIOD) {

@@ -19,7 +19,7 @@ fn options() -> LogOptions {
     LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 1_000, cache: Arc::default() }
 }
 
-fn append(log: &mut Log<DirDisk>, bodies: &[&[u8]]) -> Position {
+fn append<D: Disk>(log: &mut Log<D>, bodies: &[&[u8]]) -> Position {
     let mut batch = Batch::new();
     for body in bodies.iter() {
         batch.push(body, 0);

@@ -1,0 +1,109 @@
+//! The node's shared log: its recovery at a start, its regular work, and its removal at a stop.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_net::task;
+use grapevine_storage::{DataPath, SharedLogOptions, is_disk_full};
+use parking_lot::Mutex;
+use tracing::{error, info, warn};
+
+use super::Registry;
+use super::rounds::{SINGLY_MAX, in_parallel};
+use crate::disk_space::size_and_free;
+
+/// The time between two steps of settling.
+const SETTLING_PERIOD: Duration = Duration::from_millis(200);
+
+/// The pause after a failure, whose repair reads the whole shared log.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
+
+/// Writes what a crash has left only in the shared log into its files, and removes that log.
+///
+/// # Errors
+///
+/// The disk's error. No topic must be opened then, because it would lack acknowledged messages.
+pub fn recover_shared_log(data_path: &DataPath) -> io::Result<()> {
+    let redo = data_path.read_shared_log()?;
+    if redo.is_damaged() {
+        warn!("the shared log is damaged; messages from just before the crash may be missing here");
+    }
+    let paths = redo.paths();
+    let failure = Mutex::new(None);
+    in_parallel(&paths, |path| {
+        if let Err(error) = data_path.redo_file(&redo, path) {
+            *failure.lock() = Some(error);
+        }
+    });
+    if let Some(error) = failure.into_inner() {
+        let text = format!("cannot copy acknowledged messages from the shared log to {error}");
+        return Err(io::Error::new(error.kind(), text));
+    }
+    data_path.end_redo(&redo)?;
+    if !paths.is_empty() {
+        info!(files = paths.len(), "recovered the last writes from the shared log");
+    }
+    Ok(())
+}
+
+impl Registry {
+    /// As [`recover_shared_log`], with the help of the reserve.
+    pub(crate) fn recover_shared_log(&self) -> io::Result<()> {
+        match recover_shared_log(&self.data_path) {
+            Err(error) if is_disk_full(&error) => {
+                self.reserve.give_up();
+                recover_shared_log(&self.data_path)
+            }
+            recovered => recovered,
+        }
+    }
+
+    /// Lets the topics share their syncs, if publishers wait for those. Call it before they load.
+    pub(crate) fn open_shared_log(&self) {
+        if !self.is_fsync() {
+            return;
+        }
+        self.data_path.set_shared_log_mark(true);
+        if let Err(error) = self.mark_format() {
+            warn!(%error, "cannot open the shared log; each file is synced by itself");
+            return self.data_path.set_shared_log_mark(false);
+        }
+        let disk_bytes = size_and_free(&self.data_path).map_or(0, |disk| disk.size);
+        let options = SharedLogOptions::for_disk(disk_bytes, rand::random());
+        self.data_path.open_shared_log(options, self.clock.moment());
+    }
+
+    /// Settles files, so that the shared log always has room. It runs until the node stops.
+    pub(crate) async fn settle_shared_log(self: Arc<Self>) {
+        let Some(log) = self.data_path.shared_log() else { return };
+        loop {
+            tokio::time::sleep(SETTLING_PERIOD).await;
+            let (log, now) = (Arc::clone(log), self.clock.moment());
+            let settled = task::blocking(move || log.settle(now)).await;
+            if let Err(error) = settled.map_err(io::Error::other).flatten() {
+                error!(%error, "cannot sync a file; the shared log keeps its messages");
+                tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+            }
+        }
+    }
+
+    /// Removes the shared log, so that older builds can open the data path again.
+    pub(crate) fn close_shared_log(&self) {
+        let Some(log) = self.data_path.shared_log() else { return };
+        let files = log.unsettled_files();
+        // This only saves time. Each file's own sync still reports a failed write.
+        if files.len() > SINGLY_MAX {
+            drop(self.data_path.sync_file_system());
+        }
+        // `close` tries a file again that has failed here.
+        in_parallel(&files, |file| drop(log.settle_file(file)));
+        let closed = log.close().and_then(|()| {
+            self.data_path.set_shared_log_mark(false);
+            self.mark_format()
+        });
+        if let Err(error) = closed {
+            error!(%error, "cannot remove the shared log; only this release can start here");
+        }
+    }
+}
