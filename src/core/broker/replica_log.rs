@@ -164,9 +164,13 @@ impl<D: Disk> ReplicaLog<D> {
         self.with_log(|log| log.end_rewrite(rewritten))
     }
 
-    /// Saves the next start from reading a large last segment. Call it at the end of a stop.
+    /// Saves the next start from reading a large last segment, or the zeros at its end. Call it at
+    /// the end of a stop.
     pub fn write_end_mark(&self) {
-        let wants_mark = self.log.lock().as_ref().is_some_and(Log::wants_end_mark);
+        let wants_mark = self.log.lock().as_mut().is_some_and(|log| {
+            log.end_preallocation();
+            log.wants_end_mark()
+        });
         if wants_mark && self.sync().is_ok() {
             // If this fails, the next start only takes longer.
             drop(self.with_log(Log::write_end_mark));

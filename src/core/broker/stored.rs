@@ -415,10 +415,16 @@ impl<D: Disk> StoredTopic<D> {
         self.sync_journal().and(synced)
     }
 
-    /// Saves the next start from reading large last segments. Call it at the end of a stop.
+    /// Saves the next start from reading large last segments, or the zeros at their ends. Call it
+    /// at the end of a stop.
     pub fn write_end_marks(&self, owner: &dyn TopicOwner) {
         let log_ids = self.lock().log_ids();
         for log_id in log_ids {
+            self.unless_gone(|| {
+                if let Some(log) = self.lock().log_mut(log_id) {
+                    log.records.end_preallocation();
+                }
+            });
             let wants_mark =
                 self.lock().log_mut(log_id).is_some_and(|it| it.records.wants_end_mark());
             if wants_mark && self.sync(log_id, owner).is_ok() {

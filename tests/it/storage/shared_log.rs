@@ -62,6 +62,21 @@ fn a_check_sees_the_messages_in_the_shared_log_and_only_a_repair_writes_them() {
 }
 
 #[test]
+fn a_clean_stop_leaves_no_zeros_that_the_next_start_would_read() {
+    let mut node = Nsqd::start(&["-safety=power"]);
+    node.create_channel("t", "c");
+    let mut publisher = node.client();
+    for _ in 0..50 {
+        publisher.publish("t", b"x");
+    }
+    assert!(node.terminate().success());
+    let mut chapters = node.data_path().join("chapters/t.topic").read_dir().expect("its folder");
+    let chapter = chapters.next().expect("a chapter").expect("its name").path();
+    let segment = chapter.join("00000000000000000000.seg").metadata().expect("the segment");
+    assert!(segment.len() < 10_000, "{}", segment.len());
+}
+
+#[test]
 fn a_backup_is_whole_without_the_shared_log() {
     let node = Nsqd::start(&FSYNC);
     node.create_channel("t", "c");
