@@ -98,8 +98,8 @@ mod tests {
         assert!(bytes_to_find_the_same(&disk) < 10_000);
 
         append(&mut open(&disk).0, 2, 2);
-        disk.crash(&mut |unsynced| unsynced - 10.min(unsynced));
-        assert!(bytes_to_find_the_same(&disk) < 2_500_000);
+        disk.truncate(FIRST, disk.len(FIRST).unwrap() - 10).unwrap();
+        assert!(bytes_to_find_the_same(&disk) < 1_000_000);
     }
 
     #[test]
