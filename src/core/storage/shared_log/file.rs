@@ -16,7 +16,7 @@ use crate::segment::seq_in_name;
 
 /// A file whose syncs may go through the shared log.
 ///
-/// Invariant: while it has a confirmed [`Tail`], each byte before the tail is on the device, in the
+/// Invariant: while it has a confirmed `Tail`, each byte before the tail is on the device, in the
 /// file itself or in an entry. So is the file's name.
 #[derive(Debug)]
 pub struct SharedFile<D> {
