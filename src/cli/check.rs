@@ -111,7 +111,8 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     data_path.check_format().map_err(failed)?;
     let redo = data_path.read_shared_log().map_err(failed)?;
     let is_log_damaged = redo.is_damaged();
-    if flags.repair || flags.write_format.is_some() {
+    // Builds of format 1 would not read the shared log.
+    if flags.repair || flags.write_format.is_some() && !redo.paths().is_empty() {
         recover_shared_log(&data_path).and_then(|()| data_path.mark_format()).map_err(failed)?;
     } else {
         data_path.preview_redo(redo);
