@@ -11,10 +11,8 @@ mod load;
 pub(crate) mod readiness;
 mod replication;
 mod rounds;
-mod shared_log;
-
-pub use self::shared_log::recover_shared_log;
 mod settings;
+pub(crate) mod shared_log;
 mod timer_task;
 
 use std::collections::BTreeSet;

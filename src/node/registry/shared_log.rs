@@ -13,7 +13,7 @@ use super::Registry;
 use super::rounds::{SINGLY_MAX, in_parallel};
 use crate::disk_space::size_and_free;
 
-/// The time between two steps of settling.
+/// The time between two steps of the background syncs.
 const SETTLING_PERIOD: Duration = Duration::from_millis(200);
 
 /// The pause after a failure, whose repair reads the whole shared log.
@@ -74,7 +74,8 @@ impl Registry {
         self.data_path.open_shared_log(options, self.clock.moment());
     }
 
-    /// Settles files, so that the shared log always has room. It runs until the node stops.
+    /// Syncs the files that have entries in the shared log, so that their room can be reused. It
+    /// runs until the node stops.
     pub(crate) async fn settle_shared_log(self: Arc<Self>) {
         let Some(log) = self.data_path.shared_log() else { return };
         loop {
