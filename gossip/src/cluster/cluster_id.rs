@@ -17,7 +17,7 @@
 //! ```text
 //! start         Cluster::restore          takes the id from cluster.id, if there is one
 //! a minute on   Cluster::draw_id_if_due   draws it, if there is none and this node has members
-//! each digest   Cluster::share_id         brings it to the members without one
+//! each digest   Cluster::share_id         brings it to the members without one, and stores it
 //! each stream   Cluster::stays_apart      ends it if both ends have an id, and these differ
 //! ```
 
@@ -61,6 +61,15 @@ impl Cluster {
         }
         if theirs == self.id() {
             self.id_state.confirm(member);
+            self.store_id();
+        }
+    }
+
+    /// Stores the id, which another node has shown. If a node stored its own draw at once and then
+    /// stopped, the others would draw a second id, and a restart of all would keep them apart.
+    fn store_id(&mut self) {
+        if let Some(id) = self.id_state.take_unstored() {
+            self.outputs.push_back(Output::PersistCluster(id));
         }
     }
 
@@ -73,7 +82,6 @@ impl Cluster {
         let members = self.membership.active().values().copied().chain(self.membership.down());
         // A forgotten member may only be cut off, and draws an id of its own then.
         self.id_state.adopt(id, members.chain(self.membership.absences().forgotten()));
-        self.outputs.push_back(Output::PersistCluster(id));
     }
 
     /// Whether a stream must end because the other node is in another cluster. If a seed led to the
@@ -98,7 +106,7 @@ impl Cluster {
             Some(called) => called.is_join() && !self.join.is_guess(other.addr),
             None => purpose == Purpose::Join,
         };
-        // A member may draw an id and crash before anyone hears of it. When it joins again, its
+        // A member may store an id and crash before the others hear of it. When it joins again, its
         // seed knows it, and shows that by answering the join.
         let is_back = match is_caller {
             true => purpose == Purpose::Join,
@@ -113,6 +121,7 @@ impl Cluster {
         }
         if is_by_seed && self.has_nothing() {
             self.take_id(theirs);
+            self.store_id();
             self.id_state.forget_members();
             self.catalogue.drop_inherited(now);
             return false;

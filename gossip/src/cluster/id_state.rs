@@ -19,6 +19,8 @@ const DRAW_WITHIN_MS: u64 = 30_000;
 #[derive(Debug)]
 pub(super) struct IdState {
     id: ClusterId,
+    /// The id that is on disk.
+    stored: ClusterId,
     /// Whether there are topics on disk. The node state lists them only after they are loaded.
     has_topics: bool,
     draw_at: Moment,
@@ -34,6 +36,7 @@ impl IdState {
         let draw_at = now + DRAW_AFTER + Duration::from_millis(node.0 % DRAW_WITHIN_MS);
         Self {
             id: ClusterId::NONE,
+            stored: ClusterId::NONE,
             has_topics: false,
             draw_at,
             lacks_seed: false,
@@ -52,7 +55,13 @@ impl IdState {
     /// Takes what the last run has left on disk.
     pub(super) fn restore(&mut self, id: ClusterId, has_topics: bool) {
         self.id = id;
+        self.stored = id;
         self.has_topics = has_topics;
+    }
+
+    /// The id, if it has changed since the last call.
+    pub(super) fn take_unstored(&mut self) -> Option<ClusterId> {
+        (std::mem::replace(&mut self.stored, self.id) != self.id).then_some(self.id)
     }
 
     /// Whether this node has no id, and has waited long enough to draw one.

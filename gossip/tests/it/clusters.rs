@@ -52,7 +52,7 @@ fn nodes_that_start_together_agree_on_one_id() {
     net.run(DRAWN);
     assert!(id(&net, 0).is_drawn());
     for node in nodes {
-        assert_eq!(id(&net, node), id(&net, 0));
+        assert_eq!((id(&net, node), net.nodes[node].stored_id), (id(&net, 0), id(&net, 0)));
     }
 }
 
@@ -110,6 +110,32 @@ fn a_member_that_has_drawn_an_id_and_crashed_at_once_comes_back() {
     net.nodes[again].cluster.restore(ClusterId(u64::MAX), true);
     net.run(Duration::from_secs(5));
     assert_eq!((net.members(again).len(), id(&net, again)), (3, id(&net, 0)));
+}
+
+#[test]
+fn an_id_that_nobody_has_heard_of_does_not_split_a_cluster_whose_nodes_all_restart() {
+    let mut net = Net::default();
+    for number in 1..=3 {
+        start(&mut net, number, &[1], ClusterId::NONE, true);
+    }
+    let drawer = (0..DRAWN.as_millis()).find_map(|_| {
+        net.run(Duration::from_millis(1));
+        (0..3).find(|node| id(&net, *node).is_drawn())
+    });
+    net.kill(drawer.expect("one node draws an id"));
+    net.run(DRAWN);
+
+    let stored = [0, 1, 2].map(|node| net.nodes[node].stored_id);
+    (0..3).for_each(|node| net.kill(node));
+    for (number, stored) in (1..).zip(stored) {
+        let again = net.start(u64::from(number), 9, addr(number), &[addr(1)]);
+        net.nodes[again].cluster.restore(stored, true);
+    }
+    net.run(Duration::from_secs(20));
+    let first = stored.into_iter().find(|it| it.is_drawn()).expect("the others have stored one");
+    for node in 3..6 {
+        assert_eq!((net.members(node).len(), id(&net, node)), (3, first));
+    }
 }
 
 #[test]

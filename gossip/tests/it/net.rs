@@ -7,6 +7,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::cluster::{Boot, Cluster, ClusterEvent, ClusterTime, ConnId, Input, Output};
 use grapevine_gossip::config::Timings;
+use grapevine_gossip::identity::ClusterId;
 use grapevine_protocol::Moment;
 
 const HOP: u64 = 1_000_000;
@@ -45,6 +46,8 @@ pub(crate) struct Node {
     pub(crate) persisted: Vec<u64>,
     /// Lists of peers written, with the time in ns.
     pub(crate) peers: Vec<(u64, Vec<SocketAddr>)>,
+    /// The id of the cluster that this process has stored last.
+    pub(crate) stored_id: ClusterId,
 }
 
 enum Event {
@@ -114,6 +117,7 @@ impl Net {
             events,
             persisted,
             peers,
+            stored_id: ClusterId::NONE,
         });
         self.collect(self.nodes.len() - 1);
         self.nodes.len() - 1
@@ -260,7 +264,7 @@ impl Net {
                     self.nodes[node].persisted.push(epoch);
                     self.later(Event::Persisted(node, epoch));
                 }
-                Output::PersistCluster(_) => {}
+                Output::PersistCluster(id) => self.nodes[node].stored_id = id,
                 Output::PersistPeers(peers) => self.nodes[node].peers.push((self.now, peers)),
                 Output::Event(event) => self.nodes[node].events.push((self.now, event)),
             }
