@@ -51,6 +51,8 @@ pub enum Need {
     Finished,
     /// The home of a topic, or something for a home, is still here.
     Homes,
+    /// The same, and the nodes that could take it are out of reach.
+    AbsentHome,
     /// No node that stays has confirmed that this one is drained.
     Confirmation,
 }
@@ -78,7 +80,7 @@ impl Drain {
         let host = executor.host();
         let needs = executor.needs();
         // A node that no other one needs is not expected back after its stop.
-        // But one that has found no node for its homes still has their dedup ids.
+        // But the last node still has the dedup ids of its homes.
         let is_needless = needs.iter().all(|need| *need == Need::Confirmation)
             && host.replicator().has_nothing_for_homes();
         let stays_expected =
@@ -196,6 +198,9 @@ impl<H: Host> Executor<'_, H> {
         }
         if !replicator.has_left_homes() {
             needs.push(Need::Homes);
+        } else if replicator.has_something_for_staying_nodes(now) {
+            // Its removal would lose dedup ids, and the other nodes would go on expecting it.
+            needs.push(Need::AbsentHome);
         }
         if needs.is_empty() && replicator.is_drain_unconfirmed(now) {
             needs.push(Need::Confirmation);
@@ -212,6 +217,8 @@ impl<H: Host> Executor<'_, H> {
             Need::Finished | Need::Homes => true,
             // Each restart would take all its time, to copy days of messages that nobody waits for.
             Need::Retained(_) => false,
+            // The node returns with its dedup ids, and a stop must not wait for a partition to end.
+            Need::AbsentHome => false,
             // Only an operator can end this wait.
             Need::OldReplicas(_) => false,
             // A node that returns after its stop is expected again anyway.

@@ -162,5 +162,8 @@ fn sentence(need: &Need) -> String {
             "another node must be reachable, and learn that this one is empty".to_owned()
         }
         Need::Homes => "the homes of topics must move".to_owned(),
+        Need::AbsentHome => "a node that can be the home of its topics must be reachable \
+                             (`grapevine status` names the nodes that are down)"
+            .to_owned(),
     }
 }

@@ -192,6 +192,22 @@ fn a_home_that_stops_before_it_has_streams_waits_for_them() {
 }
 
 #[test]
+fn a_home_that_drains_in_a_partition_is_needed_until_another_node_has_taken_over() {
+    let mut nodes = with_home(2);
+    nodes.use_home(0);
+    nodes.cut(0, 1);
+    nodes.lose_sight_of(0, 1);
+    nodes.drain(0);
+    nodes.run(SECOND);
+    assert!(nodes.core(0).has_left_homes(), "a stop would not wait");
+    assert!(nodes.core(0).has_something_for_staying_nodes(nodes.now()));
+    nodes.tell_members();
+    nodes.reconnect(0, 1);
+    nodes.run(2 * SECOND);
+    assert!(!nodes.core(0).has_something_for_staying_nodes(nodes.now()));
+}
+
+#[test]
 fn a_restarted_writer_sends_all_records_of_a_chapter_that_the_home_has_begun_to_take_over() {
     let mut nodes = Nodes::new(2, Config::default());
     let chapter = nodes.write_chapter(10, 10, 1);

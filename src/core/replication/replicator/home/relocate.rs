@@ -114,6 +114,12 @@ impl Replicator {
         })
     }
 
+    /// Whether a home needs something of this node, and a node that stays could take it, even if
+    /// none is within reach now.
+    pub fn has_something_for_staying_nodes(&self, now: Moment) -> bool {
+        !self.has_nothing_for_homes() && self.may_hand_over(now)
+    }
+
     /// Whether another node is the home, and has all messages and ids of this one.
     fn has_handed_over(&self, topic: &TopicName, home: &Home) -> bool {
         let (Phase::Following(follower), Some(claim)) = (home.phase(), home.claim()) else {
