@@ -49,19 +49,36 @@ impl Replicator {
         }
     }
 
+    /// Sends all attempts behind the first records that `to` gets. It may take over before its
+    /// answer has come back, or when this node is gone too.
+    pub(super) fn send_attempts_to_new_replica(&mut self, to: NodeId, chapter: &Chapter) {
+        let is_due = match self.replicas[chapter].is_primary() {
+            true => self.replicas[chapter].begins_attempts_at(to),
+            // A replica repairs the chapter while its primary is away.
+            false => self.merges_attempts(to),
+        };
+        if is_due {
+            self.send_table(chapter, &[to]);
+        }
+    }
+
+    /// Release 0.5.0 would replace its own attempts with a replica's, although they may be newer.
+    fn merges_attempts(&self, node: NodeId) -> bool {
+        self.streams.get(&node).is_some_and(|it| it.revision >= JOBS_REVISION)
+    }
+
     /// Sends all attempts to a node that takes a chapter over, before it gets the answer that it
     /// waits for. It may be a home that has had no replica, or may have been away.
     pub(super) fn offer_attempts(&mut self, to: NodeId, chapter: &Chapter) {
         mutant!(FailoverGetsNoAttemptsFromReplicas, return);
-        // Release 0.5.0 would replace its own attempts, although they may be newer.
-        let takes_them = self.streams.get(&to).is_some_and(|it| it.revision >= JOBS_REVISION);
+        let takes_them = self.merges_attempts(to);
         let replica = self.replicas.get_mut(chapter).filter(|_| takes_them);
         if replica.is_some_and(|it| it.begins_offer_of_attempts(to)) {
             self.send_table(chapter, &[to]);
         }
     }
 
-    pub(super) fn send_table(&mut self, chapter: &Chapter, nodes: &[NodeId]) {
+    fn send_table(&mut self, chapter: &Chapter, nodes: &[NodeId]) {
         for channel in Vec::from_iter(self.replicas[chapter].prior_attempts().keys().cloned()) {
             let all = for_wire(&self.replicas[chapter].prior_attempts()[&channel]);
             for &node in nodes {

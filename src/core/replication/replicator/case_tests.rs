@@ -385,6 +385,34 @@ fn a_new_replica_gets_the_attempts_with_its_first_records() {
 }
 
 #[test]
+fn a_node_that_gets_its_first_records_from_a_secondary_gets_the_attempts_too() {
+    let mut pair = Pair::with_records(3);
+    let (channel, failed) = pair.fail_job();
+    pair.exchange_frames();
+    pair.writer.remove(&pair.chapter);
+    pair.replica.send_status(NOW, WRITER, &pair.chapter, StatusKind::Ask);
+    pair.exchange_frames();
+
+    let Pair { mut writer, mut replica, chapter } = pair;
+    while let Some(output) = replica.poll().map(Output::into_work) {
+        match output {
+            Output::Read { to, from, .. } => {
+                let bytes = [0; 3 * RECORD_BYTES as usize];
+                let span = Span { index_base: 0, first: from, end: cursor(3) };
+                let records = Some((span, &bytes[..]));
+                replica.handle(NOW, Input::Read { chapter: &chapter, to, from, records });
+            }
+            Output::Send { frame, .. } => {
+                writer.handle(NOW, Input::Frame { from: REPLICA, bytes: &frame });
+            }
+            _ => {}
+        }
+    }
+    assert!(!replica.replicas[&chapter].is_primary());
+    assert_eq!(writer.replicas[&chapter].prior_attempts().get(&channel), Some(&failed));
+}
+
+#[test]
 fn a_node_that_has_refused_its_first_records_gets_the_attempts_again() {
     let mut pair = Pair::new();
     let (channel, failed) = pair.fail_job();

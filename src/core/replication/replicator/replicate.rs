@@ -169,9 +169,8 @@ impl Replicator {
         replica.note_sent(to, span, bytes, sent);
         let is_repair = replica.is_repair_at(to);
         let has_more = replica.lacks(to).is_some();
-        if has_none && replica.is_primary() && replica.begins_attempts_at(to) {
-            // These records make a replica, which may take over before its answer has come back.
-            self.send_table(chapter, &[to]);
+        if has_none {
+            self.send_attempts_to_new_replica(to, chapter);
         }
         if is_repair {
             self.repair_limiter.spend(bytes.len());
