@@ -43,7 +43,7 @@ struct Shared {
     /// that may flush the whole device.
     synced: Mutex<SyncedFiles>,
     /// Whether a file may have changed although its length has not.
-    has_preallocated: AtomicBool,
+    changes_in_place: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -108,7 +108,7 @@ impl DirDisk {
             is_unsynced: AtomicBool::new(false),
             syncing: Lock::default(),
             synced: Mutex::default(),
-            has_preallocated: AtomicBool::new(false),
+            changes_in_place: AtomicBool::new(false),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -210,7 +210,7 @@ impl DirDisk {
                 }
             }
         };
-        if self.shared.has_preallocated.load(Ordering::SeqCst) {
+        if self.shared.changes_in_place.load(Ordering::SeqCst) {
             return sync_data(&file);
         }
         // Read before the sync, which may miss later appends.
@@ -285,14 +285,15 @@ impl Disk for DirDisk {
 
     fn write_in_place(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
         let _change = self.before_change();
+        // Its syncs then ask for no length. After such a question, Linux gives the next write an
+        // exact time, and a sync may have to store the inode too.
+        self.shared.changes_in_place.store(true, Ordering::SeqCst);
         let file = self.open_for_append(name, false)?;
-        let written = Wait::Unlikely.run(|| file.write_all_at(bytes, at));
-        self.forget_synced(name);
-        written
+        Wait::Unlikely.run(|| file.write_all_at(bytes, at))
     }
 
     fn preallocate(&self, name: &str, len: u64) -> io::Result<()> {
-        self.shared.has_preallocated.store(true, Ordering::SeqCst);
+        self.shared.changes_in_place.store(true, Ordering::SeqCst);
         self.truncate(name, len)
     }
 
