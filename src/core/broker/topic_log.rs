@@ -139,7 +139,8 @@ impl<D: Disk> TopicLog<D> {
 /// All logs of a topic.
 pub(crate) struct TopicLogs<D: Disk> {
     pub(crate) own: TopicLog<D>,
-    others: BTreeMap<LogId, TopicLog<D>>,
+    /// Boxed, because a map has room for eleven from the start, and most topics have one or two.
+    others: BTreeMap<LogId, Box<TopicLog<D>>>,
     by_name: BTreeMap<ChapterName, LogId>,
 }
 
@@ -151,11 +152,15 @@ impl<D: Disk> TopicLogs<D> {
     }
 
     pub(crate) fn get(&self, id: LogId) -> Option<&TopicLog<D>> {
-        if id == LogId::OWN { Some(&self.own) } else { self.others.get(&id) }
+        if id == LogId::OWN { Some(&self.own) } else { self.others.get(&id).map(Box::as_ref) }
     }
 
     pub(crate) fn get_mut(&mut self, id: LogId) -> Option<&mut TopicLog<D>> {
-        if id == LogId::OWN { Some(&mut self.own) } else { self.others.get_mut(&id) }
+        if id == LogId::OWN {
+            Some(&mut self.own)
+        } else {
+            self.others.get_mut(&id).map(Box::as_mut)
+        }
     }
 
     /// The id of a chapter's log.
@@ -166,7 +171,7 @@ impl<D: Disk> TopicLogs<D> {
     /// Adds a log other than the own log.
     pub(crate) fn insert(&mut self, id: LogId, log: TopicLog<D>) {
         self.by_name.extend(log.chapter.as_ref().map(|chapter| (chapter.name, id)));
-        self.others.insert(id, log);
+        self.others.insert(id, Box::new(log));
     }
 
     /// Adds the compacted log.
@@ -176,7 +181,7 @@ impl<D: Disk> TopicLogs<D> {
     }
 
     pub(crate) fn remove(&mut self, id: LogId) -> Option<TopicLog<D>> {
-        let log = self.others.remove(&id)?;
+        let log = *self.others.remove(&id)?;
         self.by_name.remove(&log.chapter.as_ref()?.name);
         Some(log)
     }
@@ -193,12 +198,12 @@ impl<D: Disk> TopicLogs<D> {
 
     /// All logs, in the order of their ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LogId, &TopicLog<D>)> {
-        let others = self.others.iter().map(|(&id, log)| (id, log));
+        let others = self.others.iter().map(|(&id, log)| (id, log.as_ref()));
         std::iter::once((LogId::OWN, &self.own)).chain(others)
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (LogId, &mut TopicLog<D>)> {
-        let others = self.others.iter_mut().map(|(&id, log)| (id, log));
+        let others = self.others.iter_mut().map(|(&id, log)| (id, log.as_mut()));
         std::iter::once((LogId::OWN, &mut self.own)).chain(others)
     }
 

@@ -151,7 +151,7 @@ impl Blocks {
         extent: Extent,
         floor_offset: u64,
     ) -> io::Result<Loaded> {
-        let (i, wanted) = self.empty_block_for(from, extent, floor_offset);
+        let (i, wanted) = self.empty_block_for(segment, from, extent, floor_offset);
         let block = &mut self.blocks[i];
         let before = block.run.buffer.len();
         let loaded = block.fill(disk, segment, from, wanted);
@@ -171,7 +171,7 @@ impl Blocks {
         from: Position,
         floor_offset: u64,
     ) -> BlockRead<D> {
-        let (i, wanted) = self.empty_block_for(from, Extent::Onwards, floor_offset);
+        let (i, wanted) = self.empty_block_for(&segment, from, Extent::Onwards, floor_offset);
         let block = self.blocks.swap_remove(i);
         self.uncount(block.run.buffer.len());
         BlockRead { disk, segment, from, wanted, block }
@@ -198,18 +198,22 @@ impl Blocks {
     /// Empties a block for the records at `from`. Returns its index, and the bytes to read.
     fn empty_block_for(
         &mut self,
+        segment: &Segment,
         from: Position,
         extent: Extent,
         floor_offset: u64,
     ) -> (usize, usize) {
+        // Thousands of topics with a few messages each must not fill the budget with empty blocks.
+        let left = as_length(segment.end.offset - from.offset).min(READ_BLOCK_BYTES);
+        let useful = left.next_power_of_two().max(SMALL_BLOCK_BYTES);
         let long_record = self.long_record_at(from);
         let for_singles = self.blocks.iter().position(|block| block.single_uses.is_some());
         let (i, bytes) = match (extent, for_singles) {
-            (Extent::Onwards, _) => (self.choose(floor_offset), READ_BLOCK_BYTES),
-            (Extent::One, None) => (self.choose(floor_offset), SMALL_BLOCK_BYTES),
+            (Extent::Onwards, _) => (self.choose(floor_offset, useful), READ_BLOCK_BYTES),
+            (Extent::One, None) => (self.choose(floor_offset, useful), SMALL_BLOCK_BYTES),
             (Extent::One, Some(i)) => (i, self.blocks[i].next_single_bytes()),
         };
-        self.resize_to_usual(i, long_record.unwrap_or(0));
+        self.resize(i, useful, long_record.unwrap_or(0));
         let block = &mut self.blocks[i];
         block.next_record_bytes = None;
         block.single_uses = (extent == Extent::One).then_some(0);
@@ -233,16 +237,16 @@ impl Blocks {
         self.taken = 0;
     }
 
-    /// A block to overwrite: one that is finished, a new one, or the one not used for longest.
-    fn choose(&mut self, floor_offset: u64) -> usize {
+    /// A block to overwrite: one that is finished, a new one of `bytes`, or the one not used for
+    /// longest.
+    fn choose(&mut self, floor_offset: u64, bytes: usize) -> usize {
         let is_finished = |block: &Block| {
             block.run.end.offset <= floor_offset || block.run.first == block.run.end
         };
         let chosen = self.blocks.iter().position(is_finished).or_else(|| {
-            let may_add =
-                self.blocks.len() < BLOCKS_MAX && self.budget.try_take(READ_BLOCK_BYTES as u64);
+            let may_add = self.blocks.len() < BLOCKS_MAX && self.budget.try_take(bytes as u64);
             if may_add {
-                return Some(self.add(READ_BLOCK_BYTES));
+                return Some(self.add(bytes));
             }
             let oldest = self.blocks.iter().enumerate().min_by_key(|(_, block)| block.last_use);
             oldest.map(|(i, _)| i)
@@ -272,18 +276,18 @@ impl Blocks {
         self.budget.give_back(bytes as u64);
     }
 
-    /// Frees what a long record needed, except for `kept` bytes. Lets a small block grow if there
-    /// is memory for it.
-    fn resize_to_usual(&mut self, i: usize, kept: usize) {
+    /// Frees what a long record needed, except for `kept` bytes. Lets a smaller block grow to
+    /// `useful` bytes, if there is memory for that.
+    fn resize(&mut self, i: usize, useful: usize, kept: usize) {
         let buffer = &mut self.blocks[i].run.buffer;
         let excess = buffer.len().saturating_sub(READ_BLOCK_BYTES.max(kept));
-        let missing = READ_BLOCK_BYTES.saturating_sub(buffer.len());
+        let missing = useful.saturating_sub(buffer.len());
         if excess > 0 {
             buffer.truncate(buffer.len() - excess);
             buffer.shrink_to_fit();
             self.uncount(excess);
         } else if missing > 0 && self.budget.try_take(missing as u64) {
-            buffer.resize(READ_BLOCK_BYTES, 0);
+            buffer.resize(useful, 0);
             self.taken += missing as u64;
         }
     }

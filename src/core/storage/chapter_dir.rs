@@ -13,7 +13,6 @@ use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
@@ -21,6 +20,7 @@ use crate::data_disk::{DataDisk, SharedLogLink};
 use crate::data_path::{DataPath, of_path, remove_dir};
 use crate::disk::{Disk, of_file};
 use crate::files::{DirDisk, create_dir, names_in, sync_dir};
+use crate::folder_sync::FolderSync;
 use crate::open_files::OpenFiles;
 use crate::rewrite::EIO;
 use crate::snapshot::Snapshots;
@@ -42,8 +42,8 @@ pub struct ChapterDir {
 pub(crate) struct ChapterNames {
     /// The chapters that were created without a sync.
     unsynced: Mutex<BTreeSet<Arc<Path>>>,
-    /// Whether the name of the folder of all chapters is synced. That folder is never removed.
-    is_root_synced: AtomicBool,
+    /// The syncs of the folder of all chapters.
+    root: FolderSync,
 }
 
 impl ChapterDir {
@@ -67,11 +67,9 @@ impl ChapterDir {
     /// Creates the directory, and syncs all names above it.
     pub fn create(&self) -> io::Result<()> {
         create_dir(&self.dir)?;
-        let is_root_synced = self.names.is_root_synced.load(Ordering::Acquire);
-        for ancestor in self.dir.ancestors().skip(1).take(ANCESTORS - usize::from(is_root_synced)) {
-            sync_dir(ancestor)?;
-        }
-        self.names.is_root_synced.store(true, Ordering::Release);
+        let topic = self.dir.parent().expect("a chapter lies in its topic's folder");
+        sync_dir(topic)?;
+        self.names.root.sync(topic.parent().expect("that lies in the folder of all chapters"))?;
         self.names.unsynced.lock().remove(&self.dir);
         Ok(())
     }
@@ -152,8 +150,6 @@ impl DataPath {
 /// Has what is known of the chapter. A log that only this node keeps has none.
 pub const CHAPTER_STATE_FILE: &str = "chapter.state";
 pub(crate) const CHAPTERS_DIR: &str = "chapters";
-/// The directories between a chapter and the data path, and that one.
-const ANCESTORS: usize = 3;
 
 #[cfg(test)]
 mod tests {

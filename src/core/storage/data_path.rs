@@ -25,9 +25,8 @@ use tracing::warn;
 use crate::chapter_dir::ChapterNames;
 use crate::data_disk::{DataDisk, SharedLogLink};
 use crate::disk::{Disk as _, of_file};
-use crate::files::{
-    DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, remove_file, replace_file, sync_dir,
-};
+use crate::files::{DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, remove_file, replace_file};
+use crate::folder_sync::FolderSync;
 use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
 use crate::small_files::{SmallFile, SmallFiles};
@@ -47,6 +46,7 @@ pub struct DataPath {
     folders: Arc<TopicFolders>,
     snapshots: Arc<Snapshots>,
     chapter_names: Arc<ChapterNames>,
+    topics_sync: Arc<FolderSync>,
     has_recent_settings: Arc<AtomicBool>,
     shared_log_link: Arc<SharedLogLink>,
     small_files: SmallFiles<DataDisk>,
@@ -124,6 +124,7 @@ impl DataPath {
             folders,
             snapshots: Arc::default(),
             chapter_names: Arc::default(),
+            topics_sync: Arc::default(),
             has_recent_settings: Arc::new(
                 small_files.path(SmallFile::RecentSettings).exists().into(),
             ),
@@ -191,7 +192,7 @@ impl DataPath {
 
     /// Where a topic's files are, whether or not it exists. `topic` must be a valid topic name.
     pub fn topic_dir(&self, topic: &str) -> TopicDir {
-        TopicDir::within(&self.dir, topic, self)
+        TopicDir::within(&self.dir, &self.topics_sync, topic, self)
     }
 
     /// The directory as a disk, for files of the node itself.
@@ -209,6 +210,7 @@ impl DataPath {
 #[derive(Clone, Debug)]
 pub struct TopicDir {
     dir: Arc<Path>,
+    topics_sync: Arc<FolderSync>,
     open_files: Arc<OpenFiles>,
     snapshots: Arc<Snapshots>,
     shared_log_link: Arc<SharedLogLink>,
@@ -216,11 +218,17 @@ pub struct TopicDir {
 
 impl TopicDir {
     /// The directory of `topic`, which must be a valid name. `data_dir` is the data path, or a
-    /// directory with the same layout.
-    pub(crate) fn within(data_dir: &Path, topic: &str, data_path: &DataPath) -> Self {
+    /// directory with the same layout. `topics_sync` syncs its folder of all topics.
+    pub(crate) fn within(
+        data_dir: &Path,
+        topics_sync: &Arc<FolderSync>,
+        topic: &str,
+        data_path: &DataPath,
+    ) -> Self {
         let dir = data_dir.join(TOPICS_DIR).join(data_path.folders.in_topics(topic));
         Self {
             dir: dir.into(),
+            topics_sync: Arc::clone(topics_sync),
             open_files: Arc::clone(&data_path.open_files),
             snapshots: Arc::clone(&data_path.snapshots),
             shared_log_link: Arc::clone(&data_path.shared_log_link),
@@ -246,10 +254,10 @@ impl TopicDir {
         if !durable {
             return Ok(());
         }
-        let mut ancestors = self.dir.ancestors().skip(1).take(2);
+        let topics = self.dir.parent().expect("a topic lies in the folder of all topics");
         // Removed, so that the next call creates it again: a second sync would not report this
         // error.
-        ancestors.try_for_each(sync_dir).inspect_err(|_| drop(fs::remove_dir(&self.dir)))
+        self.topics_sync.sync(topics).inspect_err(|_| drop(fs::remove_dir(&self.dir)))
     }
 
     /// Writes and removes a file of `bytes` bytes, to test whether the disk takes it. Also removes

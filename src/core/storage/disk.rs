@@ -88,6 +88,14 @@ pub(crate) fn of_file(name: &str, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), FileError { name: name.to_owned(), error })
 }
 
+/// The same error, for another caller.
+pub(crate) fn copy_of(error: &io::Error) -> io::Error {
+    match error.raw_os_error() {
+        Some(code) => io::Error::from_raw_os_error(code),
+        None => io::Error::new(error.kind(), error.to_string()),
+    }
+}
+
 /// Files to sync.
 pub trait SyncHandle: Send + Sync + 'static {
     /// Returns once everything written to the files before the handle was made is on the device.

@@ -36,6 +36,7 @@
 //! | `shared_log` | [`SharedLog`]: the redo log through which all files share their syncs |
 //! | `data_disk` | [`DataDisk`]: a folder of the data path, with its access to that log |
 //! | `device` | [`sync_all`]: syncs of open files, also where macOS refuses its usual way |
+//! | `folder_sync` | one sync of `topics` or `chapters` for all who have made a folder there |
 //! | `dry_disk` | [`DryDisk`]: reading without a change |
 //! | `cut_damage` | [`cut_damage()`]: taking damage out |
 //! | `open_files` | [`OpenFiles`]: the node-wide limit on open segment files |
@@ -79,6 +80,7 @@ mod disk;
 mod dry_disk;
 mod end_mark;
 mod files;
+mod folder_sync;
 mod format;
 pub mod format_1;
 mod holes;

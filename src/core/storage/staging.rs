@@ -11,6 +11,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::data_path::{DataPath, TOPICS_DIR, TopicDir, remove_dir};
 use crate::device::sync_all;
@@ -46,7 +47,7 @@ impl Staging {
 
     /// Where `topic`, a valid name, is built.
     pub fn topic_dir(&self, topic: &str) -> TopicDir {
-        TopicDir::within(&self.dir, topic, &self.data_path)
+        TopicDir::within(&self.dir, &Arc::default(), topic, &self.data_path)
     }
 
     /// The note given to [`commit`](Self::commit), or `None` without a commit.

@@ -16,6 +16,10 @@ use crate::{Chapter, Leaving, Output, Replicator};
 /// Most chapters whose files a node works on at once. Each takes a thread and a file handle.
 pub const IO_BATCH_JOBS_MAX: usize = 64;
 
+/// Most outputs among which a batch is sought. A failover of 10,000 topics queues many more, and a
+/// search of all for each batch would take quadratic time.
+const SEARCHED_OUTPUTS_MAX: usize = 16 * IO_BATCH_JOBS_MAX;
+
 /// Most saves of a batch that other topics pass. Blocking a topic walks the whole queue, so many
 /// saves at once are quicker if the caller waits for them.
 const SLOW_SAVES_MAX: usize = 8;
@@ -100,9 +104,11 @@ impl Replicator {
         // A newer state may pass the outputs that only read.
         let mut saves_only = BTreeSet::new();
         let is_write = |output: &Output| matches!(output, Output::Write { .. });
-        for output in std::mem::take(self.outputs.ready_mut()) {
+        let mut passed = Vec::new();
+        let ready = self.outputs.ready_mut();
+        for output in ready.drain(..ready.len().min(SEARCHED_OUTPUTS_MAX)) {
             let Some(chapter) = output.chapter().filter(|it| !closed.contains(*it)).cloned() else {
-                self.outputs.ready_mut().push_back(output);
+                passed.push(output);
                 continue;
             };
             let may_join = match jobs.get(&chapter) {
@@ -123,8 +129,11 @@ impl Replicator {
                 let needs_no_state =
                     matches!(output, Output::Read { .. } | Output::Acknowledge { .. });
                 if needs_no_state { &mut saves_only } else { &mut closed }.insert(chapter);
-                self.outputs.ready_mut().push_back(output);
+                passed.push(output);
             }
+        }
+        for output in passed.into_iter().rev() {
+            ready.push_front(output);
         }
         jobs.into_values().collect()
     }

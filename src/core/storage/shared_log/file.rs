@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::format::Entry;
 use super::groups::Groups;
 use super::redo::{Redo, split_path};
-use crate::disk::{Disk, SyncHandle as _, of_file};
+use crate::disk::{Disk, SyncHandle as _, copy_of, of_file};
 use crate::lock::{Lock, LockGuard};
 use crate::open_files::lacks_handles;
 use crate::rewrite::DOUBT_MARK;
@@ -173,10 +173,7 @@ impl<D: Disk> SharedFile<D> {
         state.tail = None;
         state.needs_redo = true;
         // Bytes that are in no entry may be lost too. Only the owner can write those again.
-        state.error = Some(match error.raw_os_error() {
-            Some(code) => io::Error::from_raw_os_error(code),
-            None => io::Error::new(error.kind(), error.to_string()),
-        });
+        state.error = Some(copy_of(&error));
         drop(state);
         // The process may end before the owner's next sync.
         if seq_in_name(split_path(&self.path).1).is_some() {

@@ -516,6 +516,16 @@ fn without_any_memory_to_take_everything_still_works() {
 }
 
 #[test]
+fn a_short_backlog_takes_little_memory_to_read() {
+    let disk = MemoryDisk::new();
+    let options = options(Mode::WriteThrough);
+    append(&mut Log::open(disk.clone(), options.clone()).unwrap().0, 0..3).unwrap();
+    let (mut log, _) = Log::open(disk, options.clone()).unwrap();
+    assert_eq!(ids(&mut log), [0, 1, 2]);
+    assert!(options.cache.used() <= 4096, "{} bytes", options.cache.used());
+}
+
+#[test]
 fn a_single_record_is_found_where_it_is_and_nowhere_else() {
     let disk = MemoryDisk::new();
     let (mut log, _) = open(&disk);
