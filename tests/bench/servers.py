@@ -17,7 +17,7 @@ from harness.node import Node
 from harness.process import Process
 from harness.scripts import exit_on_sigterm
 from harness.waiting import wait_until
-from harness.wire import Refused, get_json
+from harness.wire import Access, Refused, get_json
 
 HOST = "127.0.0.1"
 
@@ -145,14 +145,19 @@ def running_process(command: Sequence[str | Path]) -> Iterator[Process]:
 
 
 @contextmanager
-def running_node(program: Program, flags: Sequence[str] = ()) -> Iterator[Node]:
+def running_node(
+    program: Program, flags: Sequence[str] = (), access: Access | None = None, parent: Path | None = None
+) -> Iterator[Node]:
+    """A node that requires TLS needs `access`. Its data is in a new folder in `parent`, or else in TMPDIR."""
     words: list[str | Path] = [program.path]
     ports = {"tcp": free_port(), "http": free_port()}
     if not program.is_stock:
         words += ["nsqd", "-lookup-tcp-address="]
         ports |= {"gossip": free_port(), "lookup-http": free_port()}
-    with tempfile.TemporaryDirectory(prefix="grapevine-bench-") as folder:
-        node = Node("nsqd", Path(folder), words, HOST, ports, flags, timeout=TIMEOUT)
+    if access:
+        ports["https"] = free_port()
+    with tempfile.TemporaryDirectory(prefix="grapevine-bench-", dir=parent) as folder:
+        node = Node("nsqd", Path(folder), words, HOST, ports, flags, access or Access(), timeout=TIMEOUT)
         try:
             node.start()
             yield node

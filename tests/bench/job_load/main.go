@@ -1,5 +1,5 @@
 // Measures what publishers and workers of a job queue wait for, with the stock client of each system.
-// It prints one JSON object of milliseconds. tests/bench/jobs.py starts the servers, and runs it.
+// It prints one JSON object, with times in milliseconds. tests/bench/jobs.py starts the servers, and runs it.
 package main
 
 import (
@@ -94,10 +94,24 @@ func milliseconds(duration time.Duration) float64 {
 	return duration.Seconds() * 1000
 }
 
+// The file with the counters of a block device, such as /sys/block/loop0/stat. Empty if writes are not counted.
+type device string
+
+// The number of writes that the device has completed.
+func (d device) writes() int {
+	if d == "" {
+		return 0
+	}
+	const writesField = 4
+	counters := strings.Fields(string(must(os.ReadFile(string(d)))))
+	return must(strconv.Atoi(counters[writesField]))
+}
+
 // Latency counts from the time at which a message was due, so that a stalled publisher hides nothing.
-func atFixedRate(cluster system, topics []string, rate int, duration time.Duration) map[string]float64 {
+func atFixedRate(cluster system, topics []string, rate int, duration time.Duration, disk device) map[string]float64 {
 	interval := time.Second / time.Duration(rate)
 	count := int((warmUp + duration) / interval)
+	warmUpCount := int(warmUp / interval)
 	acknowledged, delivered := newArrivals(count), newArrivals(count)
 	leader := cluster.leader(topics[0])
 	for _, topic := range topics {
@@ -106,7 +120,11 @@ func atFixedRate(cluster system, topics []string, rate int, duration time.Durati
 	publish := cluster.publisher(leader, acknowledged.note)
 	start := time.Now()
 	due := func(index int) time.Time { return start.Add(time.Duration(index) * interval) }
+	writesBefore := 0
 	for index := range count {
+		if index == warmUpCount {
+			writesBefore = disk.writes()
+		}
 		sleepUntil(due(index))
 		publish(topics[index%len(topics)], message(index))
 	}
@@ -115,13 +133,16 @@ func atFixedRate(cluster system, topics []string, rate int, duration time.Durati
 	for name, events := range map[string]*arrivals{"acknowledged": acknowledged, "delivered": delivered} {
 		var waits []time.Duration
 		for index, at := range events.wait(name) {
-			if index >= int(warmUp/interval) {
+			if index >= warmUpCount {
 				waits = append(waits, at.Sub(due(index)))
 			}
 		}
 		slices.Sort(waits)
 		results[name+"_p50"] = milliseconds(waits[len(waits)/2])
 		results[name+"_p99"] = milliseconds(waits[len(waits)*99/100])
+	}
+	if disk != "" {
+		results["device_writes"] = float64(disk.writes()-writesBefore) / float64(count-warmUpCount)
 	}
 	return results
 }
@@ -159,15 +180,21 @@ func main() {
 	kind := flag.String("system", "", "nsq, jetstream or rabbitmq")
 	addresses := flag.String("nodes", "", "the addresses of the three nodes, separated by commas")
 	http := flag.String("http", "", "for nsq: the HTTP address of the first node")
+	caFile := flag.String("tls-root-ca-file", "", "for nsq: use TLS and trust this CA; -http is then the HTTPS address")
 	name := flag.String("name", "jobs", "the beginning of the topics' names")
 	topicCount := flag.Int("topics", 1, "the number of topics, which get messages in turn")
 	rate := flag.Int("rate", 2000, "messages a second")
 	duration := flag.Duration("duration", 4*time.Second, "how long to measure")
 	kill := flag.String("kill", "", "the process ids of the nodes: measures a failover instead")
+	statistics := flag.String("device-statistics", "", "a file /sys/block/*/stat: also reports its writes per message")
 	flag.Parse()
 
 	nodes := strings.Split(*addresses, ",")
-	systems := map[string]system{"nsq": &nsqSystem{nodes, *http}, "jetstream": newJetStream(nodes), "rabbitmq": newRabbitMQ(nodes)}
+	systems := map[string]system{
+		"nsq":       newNSQ(nodes, *http, *caFile),
+		"jetstream": newJetStream(nodes),
+		"rabbitmq":  newRabbitMQ(nodes),
+	}
 	cluster := systems[*kind]
 	if cluster == nil || len(nodes) != 3 {
 		flag.Usage()
@@ -182,5 +209,5 @@ func main() {
 		check(json.NewEncoder(os.Stdout).Encode(afterCrash(cluster, topics[0], strings.Split(*kill, ","))))
 		return
 	}
-	check(json.NewEncoder(os.Stdout).Encode(atFixedRate(cluster, topics, *rate, *duration)))
+	check(json.NewEncoder(os.Stdout).Encode(atFixedRate(cluster, topics, *rate, *duration, device(*statistics))))
 }
