@@ -34,6 +34,10 @@ def queue_labels(title: str) -> dict[str, str]:
     }
 
 
+def large_labels(title: str) -> dict[str, str]:
+    return {"publish_cpu_us": f"PUBs of 100 KB, {title}: CPU us/message", "publish_rate": "... messages/s"}
+
+
 def publisher_labels(count: int) -> dict[str, str]:
     return {
         "publish_cpu_us": f"{count} connections, one PUB at a time: CPU us/message",
@@ -67,6 +71,8 @@ TABLE = [
     Rows(loads.RDY_1, {"consume_cpu_us": "consuming with RDY 1: CPU us/message"}),
     Rows(loads.SINGLE, {"publish_cpu_us": "one PUB at a time: CPU us/message"}),
     Rows(loads.PIPELINED, {"publish_cpu_us": "100 PUBs in flight: CPU us/message"}),
+    Rows(loads.large("memory"), large_labels("nsqd in memory")),
+    Rows(loads.large("disk"), large_labels("nsqd's disk queue")),
     Rows(loads.HTTP, {"publish_cpu_us": "`POST /pub`, 16 connections: CPU us/message"}),
     Rows(loads.publishers(64), publisher_labels(64)),
     Rows(loads.publishers(256), publisher_labels(256)),

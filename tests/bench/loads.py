@@ -55,6 +55,11 @@ def publishers(count: int) -> Load:
     return Load("connections", (f"-connections={count}",))
 
 
+def large(stock_queue: Literal["memory", "disk"]) -> Load:
+    # The limit keeps the backlog at 1 GB for the usual duration, because nsqd may hold all of it in memory.
+    return Load("single", ("-size=100000",), messages_per_second=5_000, stock_queue=stock_queue)
+
+
 def fsync(connections: int) -> Load:
     return Load("connections", (f"-connections={connections}",), node_flags=("-durability=fsync",))
 
