@@ -2,19 +2,24 @@
 
 import argparse
 import json
+import os
 import tarfile
 import time
 from contextlib import suppress
 from pathlib import Path
 
+import shared_log
 import surface
 from harness import Timeout, consumer
 from support import (
     FINISHED,
+    LOGGED_NUMBERS,
+    LOGGED_TOPICS,
     ORDERED_BODIES,
     PAIR_FLAGS,
     count_dead_letters,
     finish,
+    logged_body,
     running_node,
     running_pair,
     set_policy,
@@ -207,19 +212,56 @@ def record_ordered(folder):
         pack(folder / "ordered.tar.gz", data=node)
 
 
+def record_shared_log(folder: Path) -> None:
+    with running_node("-durability=fsync") as node:
+        # The first message of a segment is synced directly, so it is finished here.
+        for topic in LOGGED_TOPICS:
+            node.create(topic, "c")
+            node.must("/pub", logged_body(topic, 0), topic=topic)
+            consume(node, topic, "c", 1)
+        for number in LOGGED_NUMBERS:
+            for topic in LOGGED_TOPICS:
+                node.must("/pub", logged_body(topic, number), topic=topic)
+        wait_for_checkpoints()
+        node.kill()
+
+        # A kill leaves the page cache intact. A power failure would leave only what was synced.
+        data_path = Path(node.data_path)
+        for file, offset in shared_log.first_logged_offsets(data_path).items():
+            os.truncate(file, offset)
+        left = b"".join(file.read_bytes() for file in data_path.glob("topics/*/*") if file.is_file())
+        for topic in LOGGED_TOPICS:
+            assert all(logged_body(topic, number) not in left for number in LOGGED_NUMBERS), topic
+        pack(folder / "shared-log.tar.gz", data=node)
+
+
+def record_surface(folder: Path) -> None:
+    for name, lines in ("surface.txt", surface.command_line()), ("answers.txt", surface.http_api()):
+        (folder / name).write_text("\n".join(sorted(lines)) + "\n")
+
+
+RECORDINGS = {
+    "node": record_node,
+    "pair": record_pair,
+    "ordered": record_ordered,
+    "shared-log": record_shared_log,
+    "surface": record_surface,
+}
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, help="a new folder, named after the program's commit")
-    folder = parser.parse_args().folder
+    parser.add_argument("--only", choices=RECORDINGS, help="make only this recording")
+    arguments = parser.parse_args()
+    folder = arguments.folder
     if folder.exists():
         parser.error(f"{folder} exists, and a recording is never replaced")
 
     folder.mkdir()
-    record_node(folder)
-    record_pair(folder)
-    record_ordered(folder)
-    for name, lines in ("surface.txt", surface.command_line()), ("answers.txt", surface.http_api()):
-        (folder / name).write_text("\n".join(sorted(lines)) + "\n")
+    for name, record in RECORDINGS.items():
+        if arguments.only in (None, name):
+            record(folder)
 
 
 if __name__ == "__main__":

@@ -20,6 +20,14 @@ PAIR_FLAGS = (
 KEYS, COUNT, FINISHED = 10, 500, 100
 ORDERED_BODIES = "\n".join(json.dumps({"k": n % KEYS, "n": n}) for n in range(COUNT))
 
+# Each of these topics has a channel `c`. Its message 0 is finished, and the others are only in the shared log.
+LOGGED_TOPICS = ("mail", "bills", "images")
+LOGGED_NUMBERS = range(1, 41)
+
+
+def logged_body(topic: str, number: int) -> bytes:
+    return f"{topic}-{number:06}".ljust(100, ".").encode()
+
 
 def builds_with(name):
     """The earlier builds whose folder has this file."""

@@ -3,6 +3,7 @@
 import json
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 from harness import consumer, wait_until
@@ -11,11 +12,14 @@ from support import (
     FINISHED,
     HERE,
     KEYS,
+    LOGGED_NUMBERS,
+    LOGGED_TOPICS,
     ORDERED_BODIES,
     PAIR_FLAGS,
     builds_with,
     count_dead_letters,
     finish,
+    logged_body,
     running_node,
     running_pair,
     take_ordered,
@@ -126,3 +130,15 @@ def test_killed_node_with_order_and_ids(build, tmp_path):
 
     for key in range(KEYS):
         assert [n for n in delivered if n % KEYS == key] == list(range(FINISHED + key, COUNT, KEYS))
+
+
+@pytest.mark.parametrize("build", builds_with("shared-log.tar.gz"))
+def test_power_failure_with_shared_log(build: str, tmp_path: Path) -> None:
+    """The segments lack the acknowledged messages, and the journals lack that message 0 is finished."""
+    unpack(HERE / build / "shared-log.tar.gz", tmp_path)
+    with running_node("-durability=fsync", data_path=tmp_path / "data") as node:
+        for topic in LOGGED_TOPICS:
+            with consumer(node, topic, "c", 2500, msg_timeout=60000) as conn:
+                messages = conn.read_messages(len(LOGGED_NUMBERS), timeout=20)
+            expected = [logged_body(topic, number) for number in LOGGED_NUMBERS]
+            assert sorted(message.body for message in messages) == expected, topic
