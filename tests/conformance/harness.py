@@ -85,8 +85,10 @@ class Ports:
         lock = open(os.path.join(self.dir, str(port)), "w")
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            with socket.socket() as probe:
-                probe.bind((LOOPBACK, port))
+            # Gossip needs its port for UDP too.
+            for kind in socket.SOCK_STREAM, socket.SOCK_DGRAM:
+                with socket.socket(type=kind) as probe:
+                    probe.bind((LOOPBACK, port))
         except OSError:
             lock.close()
             return False
@@ -153,10 +155,9 @@ def extra_args(tmp, ports):
     ]
 
 
-def spawn(argv, log, cwd=None):
-    proc = subprocess.Popen(
-        argv, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, cwd=cwd, preexec_fn=_die_with_parent
-    )
+def spawn(argv, log, stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT, **options):
+    """Starts a process that ends with this one at the latest.  The options are those of Popen."""
+    proc = subprocess.Popen(argv, stdin=stdin, stdout=log, stderr=stderr, preexec_fn=_die_with_parent, **options)
     _live.add(proc)
     return proc
 
@@ -170,13 +171,14 @@ class Node:
 
     args are flags; they win over the harness's own defaults for the same flag.
     The node keeps its data path over restart(); ports change on every start unless keep_ports.
+    command replaces NSQD_CMD and NSQD_EXTRA_ARGS, for a suite that starts several programs.
     """
 
-    def __init__(self, *args, start=True, defaults=True, data_path=None):
+    def __init__(self, *args, start=True, defaults=True, data_path=None, command=None):
         self.tmp = tempfile.mkdtemp(prefix="nsqc-")
         self.data_path = data_path or os.path.join(self.tmp, "data")
         os.makedirs(self.data_path, exist_ok=True)
-        self.args, self.defaults = list(args), defaults
+        self.args, self.defaults, self.command = list(args), defaults, command
         self.proc = self.tcp_port = self.http_port = self.https_port = None
         self.extra_ports = {}
         self.starts = 0
@@ -195,6 +197,8 @@ class Node:
             "broadcast-address": LOOPBACK,
         }
         words = [f"-{flag}={value}" for flag, value in own.items() if flag not in have] if self.defaults else []
+        if self.command:
+            return self.command + words + given
         return (COMMAND or server_command()) + words + extra_args(self.tmp, self.extra_ports) + given
 
     def start(self, *more, timeout=20, keep_ports=False, ready=True):
@@ -208,10 +212,11 @@ class Node:
             self.proc = spawn(self.argv(*more), log, cwd=self.tmp)
         self.pid = self.proc.pid
         if ready:
-            self._wait_ready(time.monotonic() + timeout)
+            self.wait_ready(timeout)
         return self
 
-    def _wait_ready(self, end):
+    def wait_ready(self, timeout=20):
+        end = time.monotonic() + timeout
         while not self._answers():
             if self.proc.poll() is not None:
                 raise StartError(f"server exited with {self.proc.returncode}:\n{self.log_tail()}")
@@ -310,16 +315,8 @@ class Node:
     def http(self, method, path, body=None, headers=None, timeout=15, tls=None, **params):
         if params:
             path += ("&" if "?" in path else "?") + urlencode(params, quote_via=quote)
-        if tls:
-            conn = http.client.HTTPSConnection(LOOPBACK, self.https_port, timeout=timeout, context=tls)
-        else:
-            conn = http.client.HTTPConnection(LOOPBACK, self.http_port, timeout=timeout)
-        try:
-            conn.request(method, path, body=body, headers=headers or {})
-            answer = conn.getresponse()
-            return Reply(answer.status, {k.lower(): v for k, v in answer.getheaders()}, answer.read())
-        finally:
-            conn.close()
+        port = self.https_port if tls else self.http_port
+        return http_call(method, f"{LOOPBACK}:{port}", path, body, headers, timeout, tls)
 
     def get(self, path, **params):
         return self.http("GET", path, **params)
@@ -395,6 +392,20 @@ class Reply(collections.namedtuple("Reply", "status headers body")):
         except ValueError:
             return None
         return value.get("message") if isinstance(value, dict) else None
+
+
+def http_call(method, address, path, body=None, headers=None, timeout=15, tls=None):
+    """One request to "host:port".  The names of the reply's headers are in lower case."""
+    if tls:
+        conn = http.client.HTTPSConnection(address, timeout=timeout, context=tls)
+    else:
+        conn = http.client.HTTPConnection(address, timeout=timeout)
+    try:
+        conn.request(method, path, body=body, headers=headers or {})
+        answer = conn.getresponse()
+        return Reply(answer.status, {k.lower(): v for k, v in answer.getheaders()}, answer.read())
+    finally:
+        conn.close()
 
 
 def unix_connect(path, timeout=5):
@@ -566,20 +577,25 @@ class Conn:
         self.buf += self.layer.feed(data) if self.layer else data
 
     # --- frames
-    def read_raw(self, timeout=None):
-        """Next frame of any kind, heartbeats included."""
+    def read_sized(self, timeout=None, least=0):
+        """The bytes after the next length field.  Both nsqd and nsqlookupd answer like that."""
         end = time.monotonic() + (self.timeout if timeout is None else timeout)
         while len(self.buf) < 4:
             self._fill(end)
         size = struct.unpack(">i", self.buf[:4])[0]
-        assert 4 <= size <= 1 << 28, f"frame size {size}"
+        assert least <= size <= 1 << 28, f"frame size {size}"
         while len(self.buf) < 4 + size:
             self._fill(end)
-        kind = struct.unpack(">i", self.buf[4:8])[0]
-        data = bytes(self.buf[8 : 4 + size])
+        data = bytes(self.buf[4 : 4 + size])
         del self.buf[: 4 + size]
+        return data
+
+    def read_raw(self, timeout=None):
+        """Next frame of any kind, heartbeats included."""
+        data = self.read_sized(timeout, least=4)
+        kind = struct.unpack(">i", data[:4])[0]
         assert kind in (RESPONSE, ERROR, MESSAGE), f"frame type {kind}"
-        return Frame(kind, data)
+        return Frame(kind, data[4:])
 
     def read_frame(self, timeout=None):
         """Next frame that is not a heartbeat; heartbeats are answered."""

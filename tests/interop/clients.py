@@ -10,7 +10,7 @@ import threading
 import time
 
 import pytest
-from cluster import spawn
+from harness import spawn
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 ENV = os.path.abspath(os.environ.get("INTEROP_ENV") or os.path.join(HERE, "../../target/ci/interop"))
@@ -93,8 +93,8 @@ class Driver:
         cfg = {"role": role, **{k: v for k, v in config.items() if v is not None}}
         self.p = spawn(
             CLIENTS[client]["cmd"] + [json.dumps(cfg)],
+            subprocess.PIPE,
             stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             env=env,
         )

@@ -1,55 +1,61 @@
-"""Start, drive and stop clusters of the server under test.
+"""Clusters of the server under test. Ports, processes and nodes come from the conformance suite next door.
 
 TARGET=reference   NSQ_BIN_DIR=/path   nsqd + nsqlookupd from that directory
 TARGET=grapevine   GRAPEVINE_CMD=...   every node is nsqd and nsqlookupd at once
-
-Everything listens on 127.0.0.1, on ports 27000-27999 that are reserved through
-lock files (so several test workers can run at once). Every process is killed
-by its own pid, at the latest when the test process dies (PDEATHSIG).
 """
 
-import fcntl
 import http.client
-import itertools
-import json
 import os
-import random
 import shlex
-import shutil
 import signal
-import socket
-import subprocess
-import tempfile
 import time
 from urllib.parse import quote
+
+import harness
+from harness import LOOPBACK, PORTS, http_call, mpub_body, to_bytes, wait_until
 
 TARGET = os.environ.get("TARGET", "reference")
 NSQ_BIN_DIR = os.environ.get("NSQ_BIN_DIR", "")
 GRAPEVINE_CMD = shlex.split(os.environ.get("GRAPEVINE_CMD", "target/release/grapevine"))
 if GRAPEVINE_CMD and "/" in GRAPEVINE_CMD[0]:
     GRAPEVINE_CMD[0] = os.path.abspath(GRAPEVINE_CMD[0])
-HOST = "127.0.0.1"
 IS_GRAPEVINE = TARGET == "grapevine"
 assert TARGET in ("reference", "grapevine"), f"TARGET={TARGET}: want reference or grapevine"
+# NSQ got these fields of a producer only after 1.3.0.
+TOPOLOGY = ("topology_zone", "topology_region") if IS_GRAPEVINE else ()
+
+
+def have_reference_binaries(*names):
+    return bool(NSQ_BIN_DIR) and all(os.access(os.path.join(NSQ_BIN_DIR, n), os.X_OK) for n in names)
+
+
+def reference_binary(name):
+    path = os.path.join(NSQ_BIN_DIR, name)
+    if not (NSQ_BIN_DIR and os.access(path, os.X_OK)):
+        raise RuntimeError(f"no reference {name}: set NSQ_BIN_DIR to a directory with the NSQ binaries")
+    return path
 
 
 # --------------------------------------------------------------------------- waiting
 
 
 def eventually(fn, timeout=5.0, interval=0.05, what=None):
-    """Call fn until it returns something true; its last failure is the message."""
-    end = time.monotonic() + timeout
-    last = None
-    while True:
+    """Like wait_until, but an error only means "not yet". The last one becomes the cause of the failure."""
+    error = None
+
+    def check():
+        nonlocal error
         try:
-            last = fn()
-            if last:
-                return last
+            error = None
+            return fn()
         except (AssertionError, OSError, ValueError, LookupError, TypeError, http.client.HTTPException) as e:
-            last = e
-        if time.monotonic() > end:
-            raise AssertionError(f"not within {timeout} s: {what or fn}: last result: {last!r}")
-        time.sleep(interval)
+            error = e
+            return None
+
+    try:
+        return wait_until(check, timeout, interval, what or fn)
+    except AssertionError as late:
+        raise late from error
 
 
 def stays(fn, duration, interval=0.1, what=None):
@@ -60,148 +66,11 @@ def stays(fn, duration, interval=0.1, what=None):
         time.sleep(interval)
 
 
-# --------------------------------------------------------------------------- ports
-
-
-class _Ports:
-    FIRST, LAST = 27000, 27999
-
-    def __init__(self):
-        self.dir = f"/tmp/nsq-interop-ports-{os.getuid()}"
-        self.held = {}
-        n = self.LAST - self.FIRST + 1
-        start = random.Random(os.getpid()).randrange(n)
-        self.order = itertools.cycle([self.FIRST + (start + i) % n for i in range(n)])
-
-    def take(self):
-        for _ in range(3 * (self.LAST - self.FIRST)):
-            port = next(self.order)
-            if port in self.held:
-                continue
-            os.makedirs(self.dir, exist_ok=True)
-            fd = os.open(f"{self.dir}/{port}", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-            try:
-                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                    with socket.socket(socket.AF_INET, kind) as s:
-                        s.bind(("0.0.0.0" if kind == socket.SOCK_STREAM else HOST, port))
-            except OSError:
-                os.close(fd)
-                continue
-            self.held[port] = fd
-            return port
-        raise RuntimeError("no free port in 27000-27999")
-
-    def give(self, port):
-        fd = self.held.pop(port, None)
-        if fd is not None:
-            os.close(fd)
-
-
-PORTS = _Ports()
-
-
-def addr(port):
-    return f"{HOST}:{port}"
-
-
-# --------------------------------------------------------------------------- processes
-
-_SETPRIV = shutil.which("setpriv")
-ALL_PROCS = []
-
-
-def spawn(cmd, **kw):
-    """Popen whose child dies with this process (setpriv execs, so the pid is the program's)."""
-    if _SETPRIV:
-        cmd = [_SETPRIV, "--pdeathsig", "KILL", "--"] + list(cmd)
-    return subprocess.Popen(cmd, **kw)
-
-
-class Proc:
-    """One server or tool process with its log in a file."""
-
-    def __init__(self, name, cmd, cwd, log, env=None):
-        self.name, self.cmd, self.cwd, self.log, self.env = name, list(cmd), cwd, log, env
-        self.p = None
-
-    def start(self):
-        assert not self.alive(), f"{self.name} runs already"
-        with open(self.log, "ab") as f:
-            f.write(f"\n==== {' '.join(self.cmd)}\n".encode())
-            f.flush()
-            self.p = spawn(self.cmd, cwd=self.cwd, stdin=subprocess.DEVNULL, stdout=f, stderr=f, env=self.env)
-        ALL_PROCS.append(self)
-        return self
-
-    @property
-    def pid(self):
-        return self.p.pid
-
-    def alive(self):
-        return self.p is not None and self.p.poll() is None
-
-    def signal(self, sig):
-        if self.alive():
-            os.kill(self.p.pid, sig)
-
-    def kill(self):
-        """SIGKILL."""
-        if self.p is not None:
-            self.signal(signal.SIGKILL)
-            self.p.wait(10)
-
-    def stop(self, timeout=10):
-        """SIGTERM and wait; returns the exit status (a process that hangs is killed: None)."""
-        if self.p is None:
-            return None
-        self.signal(signal.SIGTERM)
-        try:
-            return self.p.wait(timeout)
-        except subprocess.TimeoutExpired:
-            self.signal(signal.SIGCONT)
-            self.kill()
-            return None
-
-    def destroy(self):
-        if self.alive():
-            self.signal(signal.SIGCONT)
-            self.kill()
-        if self in ALL_PROCS:
-            ALL_PROCS.remove(self)
-
-    def tail(self, n=25):
-        try:
-            with open(self.log, errors="replace") as f:
-                return "".join(f.readlines()[-n:])
-        except OSError:
-            return ""
-
-
 # --------------------------------------------------------------------------- http
 
 
-class Response:
-    def __init__(self, status, headers, body):
-        self.status, self.headers, self.body = status, headers, body
-
-    def json(self):
-        return json.loads(self.body)
-
-    def __repr__(self):
-        return f"<{self.status} {self.body[:300]!r}>"
-
-
-def http_call(method, address, path, body=None, headers=None, timeout=10.0):
-    """One HTTP request; header names of the answer are lower case."""
-    host, port = address.rsplit(":", 1)
-    c = http.client.HTTPConnection(host, int(port), timeout=timeout)
-    try:
-        c.request(method, path, body=body, headers=headers or {})
-        r = c.getresponse()
-        return Response(r.status, {k.lower(): v for k, v in r.getheaders()}, r.read())
-    finally:
-        c.close()
+def addr(port):
+    return f"{LOOPBACK}:{port}"
 
 
 def get(address, path, **kw):
@@ -218,185 +87,126 @@ def get_json(address, path, **kw):
     return r.json()
 
 
-# --------------------------------------------------------------------------- nodes
+# --------------------------------------------------------------------------- servers
 
 
-class Node:
-    """One nsqd (reference) or one grapevine node."""
+class Server(harness.Node):
+    """A process of a cluster, not yet started. `tcp` and `web` are its addresses, as clients are given them."""
 
-    def __init__(self, cluster, index):
-        self.cluster, self.index = cluster, index
-        self.tcp, self.http = addr(cluster._port()), addr(cluster._port())
-        self.https = addr(cluster._port()) if cluster.tls else None
-        if IS_GRAPEVINE:
-            self.gossip = addr(cluster._port())
-            self.lookup_http, self.lookup_tcp = addr(cluster._port()), addr(cluster._port())
-        self.data_path = os.path.join(cluster.dir, f"node{index}")
-        os.makedirs(self.data_path, exist_ok=True)
-        self.proc = None
-        self.extra = list(cluster.nsqd_args)
-        self.log = os.path.join(cluster.dir, f"node{index}.log")
+    def __init__(self, name, command, *args):
+        super().__init__(*args, start=False, command=command)
+        self.name = name
 
     @property
-    def tcp_port(self):
-        return int(self.tcp.rsplit(":", 1)[1])
+    def tcp(self):
+        return addr(self.tcp_port)
 
     @property
-    def http_port(self):
-        return int(self.http.rsplit(":", 1)[1])
+    def web(self):
+        return addr(self.http_port)
 
-    def command(self, seeds=()):
-        c = self.cluster
-        flags = [
-            f"-tcp-address={self.tcp}",
-            f"-http-address={self.http}",
-            f"-broadcast-address={HOST}",
-            f"-data-path={self.data_path}",
-            f"-node-id={self.index}",
-        ]
-        if c.tls:
-            flags += [
-                f"-https-address={self.https}",
-                f"-tls-cert={c.tls.cert}",
-                f"-tls-key={c.tls.key}",
-                f"-tls-root-ca-file={c.tls.ca}",
-            ]
-        if IS_GRAPEVINE:
-            flags += [
-                f"-gossip-address={self.gossip}",
-                f"-lookup-http-address={self.lookup_http}",
-                f"-lookup-tcp-address={self.lookup_tcp}",
-            ]
-            flags += [f"-gossip-seed-address={s}" for s in seeds]
-            return GRAPEVINE_CMD + ["nsqd"] + flags + self.extra
-        flags += [f"-lookupd-tcp-address={lk.tcp}" for lk in c.lookupds]
-        return [reference_binary("nsqd")] + flags + self.extra
+    def close(self):
+        if os.environ.get("INTEROP_KEEP"):
+            self.kill()
+            self._release_ports()
+        else:
+            super().close()
 
-    def start(self, seeds=()):
-        self.proc = Proc(f"node{self.index}", self.command(seeds), self.cluster.dir, self.log).start()
+    def __repr__(self):
+        return f"<{self.name} tcp={self.tcp} http={self.web}>"
 
-    def alive(self):
-        return self.proc is not None and self.proc.alive()
+
+class Nsqd(Server):
+    """A stock nsqd, or the part of a Grapevine node that replaces it."""
 
     def ping(self):
-        return get(self.http, "/ping", timeout=2).body == b"OK"
+        return self.get("/ping").body == b"OK"
 
-    # -- nsqd HTTP API
-    def pub(self, topic, body, **params):
-        q = "".join(f"&{k}={quote(str(v))}" for k, v in params.items())
-        r = post(self.http, f"/pub?topic={quote(topic)}{q}", body if isinstance(body, bytes) else body.encode())
-        assert r.status == 200, r
+    def pub(self, topic, body):
+        self.must("/pub", to_bytes(body), topic=topic)
 
     def mpub(self, topic, bodies):
-        data = len(bodies).to_bytes(4, "big") + b"".join(
-            len(b).to_bytes(4, "big") + b for b in (x if isinstance(x, bytes) else x.encode() for x in bodies)
-        )
-        r = post(self.http, f"/mpub?topic={quote(topic)}&binary=true", data)
-        assert r.status == 200, r
-
-    def action(self, path, **params):
-        q = "&".join(f"{k}={quote(v)}" for k, v in params.items())
-        r = post(self.http, f"{path}?{q}")
-        assert r.status == 200, (path, params, r)
-
-    def create_topic(self, topic):
-        self.action("/topic/create", topic=topic)
-
-    def create_channel(self, topic, channel):
-        self.create_topic(topic)
-        self.action("/channel/create", topic=topic, channel=channel)
+        self.must("/mpub", mpub_body([to_bytes(body) for body in bodies]), topic=topic, binary="true")
 
     def delete_topic(self, topic):
-        self.action("/topic/delete", topic=topic)
-
-    def stats(self, topic=None, channel=None):
-        q = "/stats?format=json&include_mem=false"
-        if topic:
-            q += f"&topic={quote(topic)}"
-        if channel:
-            q += f"&channel={quote(channel)}"
-        return get_json(self.http, q)
-
-    def topic_stats(self, topic):
-        for t in self.stats(topic)["topics"] or []:
-            if t["topic_name"] == topic:
-                return t
-        return None
-
-    def channel_stats(self, topic, channel):
-        for c in (self.topic_stats(topic) or {}).get("channels") or []:
-            if c["channel_name"] == channel:
-                return c
-        return None
+        self.must("/topic/delete", topic=topic)
 
     def clients(self, topic, channel):
-        return (self.channel_stats(topic, channel) or {}).get("clients") or []
+        return (self.channel(topic, channel) or {}).get("clients") or []
 
     def producers(self):
         return self.stats()["producers"] or []
 
-    def __repr__(self):
-        return f"<node {self.index} tcp={self.tcp} http={self.http}>"
 
+class GrapevineNode(Nsqd):
+    """Its ports of gossip and lookups are known before it starts, because other nodes name it as their seed."""
 
-class Lookupd:
-    """A stock nsqlookupd."""
-
-    def __init__(self, directory, port, name="nsqlookupd", args=()):
-        self.tcp, self.http = addr(port()), addr(port())
-        self.proc = Proc(
+    def __init__(self, name, *args):
+        self.own_ports = [PORTS.get() for _ in range(3)]
+        self.gossip, self.lookup_http, self.lookup_tcp = map(addr, self.own_ports)
+        super().__init__(
             name,
-            [
-                reference_binary("nsqlookupd"),
-                f"-tcp-address={self.tcp}",
-                f"-http-address={self.http}",
-                f"-broadcast-address={HOST}",
-                *args,
-            ],
-            directory,
-            os.path.join(directory, f"{name}.log"),
+            [*GRAPEVINE_CMD, "nsqd"],
+            f"-gossip-address={self.gossip}",
+            f"-lookup-http-address={self.lookup_http}",
+            f"-lookup-tcp-address={self.lookup_tcp}",
+            *args,
         )
 
-    def start(self):
-        self.proc.start()
-        eventually(lambda: get(self.http, "/ping", timeout=2).body == b"OK", 10, what="nsqlookupd /ping")
-        return self
+    def close(self):
+        super().close()
+        PORTS.release(*self.own_ports)
 
 
-def have_reference_binaries(*names):
-    return bool(NSQ_BIN_DIR) and all(os.access(os.path.join(NSQ_BIN_DIR, n), os.X_OK) for n in names)
+class Lookupd(Server):
+    """A stock nsqlookupd."""
+
+    def __init__(self):
+        super().__init__("nsqlookupd", [reference_binary("nsqlookupd")])
+
+    def argv(self):
+        return [
+            *self.command,
+            f"-tcp-address={self.tcp}",
+            f"-http-address={self.web}",
+            f"-broadcast-address={LOOPBACK}",
+        ]
 
 
-def reference_binary(name):
-    path = os.path.join(NSQ_BIN_DIR, name)
-    if not (NSQ_BIN_DIR and os.access(path, os.X_OK)):
-        raise RuntimeError(f"no reference {name}: set NSQ_BIN_DIR to a directory with the NSQ binaries")
-    return path
+class Admin(Server):
+    """A stock nsqadmin. It has no TCP port, so it is ready when it answers over HTTP."""
+
+    def __init__(self, lookups):
+        super().__init__("nsqadmin", [reference_binary("nsqadmin")], *[f"-lookupd-http-address={a}" for a in lookups])
+
+    def argv(self):
+        return [*self.command, f"-http-address={self.web}", *self.args]
+
+    def wait_ready(self, timeout=10):
+        eventually(lambda: self.get("/ping").body == b"OK", timeout, what="nsqadmin /ping")
 
 
 class Cluster:
     """n nodes; for the reference also `lookupds` nsqlookupd processes.
 
-    nsqd_args: extra nsqd flags for every node. tls: an object with .cert .key .ca (files).
+    nsqd_args: extra nsqd flags for every node.
     seeds: grapevine only, indexes of the nodes that every other node joins through (default: node 0).
     wait: until every lookup address knows all nodes.
     """
 
     LIVE = []
 
-    def __init__(self, n, nsqd_args=(), lookupds=1, tls=None, seeds=(0,), wait=True, lookupd_args=()):
-        self.nsqd_args, self.tls, self.seeds = list(nsqd_args), tls, tuple(seeds)
-        self.dir = tempfile.mkdtemp(prefix="nsq-interop-")
-        self._ports, self.nodes, self.lookupds, self.others = [], [], [], []
+    def __init__(self, n, nsqd_args=(), lookupds=1, seeds=(0,), wait=True):
+        self.nsqd_args = list(nsqd_args)
+        self.nodes, self.lookupds, self.others = [], [], []
         Cluster.LIVE.append(self)
         try:
             if not IS_GRAPEVINE:
-                for i in range(lookupds):
-                    self.lookupds.append(Lookupd(self.dir, self._port, f"nsqlookupd{i}", lookupd_args).start())
+                self.lookupds = [self.stock_lookupd() for _ in range(lookupds)]
             for _ in range(n):
-                self.nodes.append(Node(self, len(self.nodes)))
+                self._new_node()
             for node in self.nodes:
-                node.start(self._start_seeds(node))
+                self._launch(node, seeds)
             if wait:
                 self.wait_ready()
         except BaseException:
@@ -404,95 +214,78 @@ class Cluster:
             self.close()
             raise
 
-    def _port(self):
-        p = PORTS.take()
-        self._ports.append(p)
-        return p
+    def _new_node(self, extra=()):
+        index = len(self.nodes)
+        name, flags = f"node {index}", [f"-node-id={index}", *self.nsqd_args, *extra]
+        if IS_GRAPEVINE:
+            node = GrapevineNode(name, *flags)
+        else:
+            flags += [f"-lookupd-tcp-address={lookupd.tcp}" for lookupd in self.lookupds]
+            node = Nsqd(name, [reference_binary("nsqd")], *flags)
+        node.index = index
+        self.nodes.append(node)
+        return node
 
-    def _start_seeds(self, node):
-        if not IS_GRAPEVINE:
-            return ()
-        return [self.nodes[s].gossip for s in self.seeds if s != node.index]
-
-    def _alive_seeds(self, node):
-        if not IS_GRAPEVINE:
-            return ()
-        return [n.gossip for n in self.nodes if n is not node and n.alive()][:2]
+    def _launch(self, node, seeds):
+        """Starts the node without waiting for it. Without `seeds`, it joins through two nodes that are up."""
+        others = self.alive_nodes()[:2] if seeds is None else [self.nodes[i] for i in seeds if i != node.index]
+        flags = [f"-gossip-seed-address={other.gossip}" for other in others] if IS_GRAPEVINE else []
+        node.start(*flags, keep_ports=True, ready=False)
 
     # -- what tests use
     def node(self, i):
         return self.nodes[i]
 
     def alive_nodes(self):
-        return [n for n in self.nodes if n.alive()]
+        return [n for n in self.nodes if n.running()]
 
-    def lookup_http_addresses(self, alive_only=True):
+    def lookup_http_addresses(self):
         if IS_GRAPEVINE:
-            return [n.lookup_http for n in self.nodes if n.alive() or not alive_only]
-        return [lk.http for lk in self.lookupds]
+            return [n.lookup_http for n in self.alive_nodes()]
+        return [lookupd.web for lookupd in self.lookupds]
 
     def lookup_tcp_addresses(self):
         if IS_GRAPEVINE:
-            return [n.lookup_tcp for n in self.nodes if n.alive()]
-        return [lk.tcp for lk in self.lookupds]
+            return [n.lookup_tcp for n in self.alive_nodes()]
+        return [lookupd.tcp for lookupd in self.lookupds]
 
     def kill(self, i):
-        self.nodes[i].proc.kill()
+        self.nodes[i].kill()
 
-    def stop(self, i, timeout=10):
-        return self.nodes[i].proc.stop(timeout)
+    def stop(self, i):
+        return self.nodes[i].stop()
 
-    def restart(self, i, seeds=None, wait=True):
+    def restart(self, i, seeds=None):
         """Start node i again with the same data, ports and flags."""
         node = self.nodes[i]
-        if node.alive():
-            node.proc.stop()
-        node.proc.destroy()
-        if seeds is None:
-            seeds = self._alive_seeds(node)
-        elif IS_GRAPEVINE:
-            seeds = [self.nodes[s].gossip for s in seeds if s != i]
-        node.start(seeds)
-        if wait:
-            eventually(node.ping, 10, what=f"{node} /ping after restart")
+        node.stop()
+        self._launch(node, seeds)
+        node.wait_ready(10)
         return node
 
-    def add(self, seeds=None, wait=True, extra=()):
-        """Add one more node; seeds: indexes (grapevine), default: two nodes that are up."""
-        node = Node(self, len(self.nodes))
-        node.extra += list(extra)
-        self.nodes.append(node)
-        if seeds is None:
-            seeds = self._alive_seeds(node)
-        elif IS_GRAPEVINE:
-            seeds = [self.nodes[s].gossip for s in seeds]
-        node.start(seeds)
-        if wait:
-            eventually(node.ping, 10, what=f"{node} /ping")
+    def add(self, seeds=None, extra=()):
+        """Add one more node."""
+        node = self._new_node(extra)
+        self._launch(node, seeds)
+        node.wait_ready(10)
         return node
 
     def pause(self, i):
-        self.nodes[i].proc.signal(signal.SIGSTOP)
+        self.nodes[i].proc.send_signal(signal.SIGSTOP)
 
     def resume(self, i):
-        self.nodes[i].proc.signal(signal.SIGCONT)
+        self.nodes[i].proc.send_signal(signal.SIGCONT)
 
     def wait_ready(self, timeout=15):
         for n in self.nodes:
-            eventually(lambda n=n: self._up(n) and n.ping(), timeout, what=f"{n} /ping")
-        want = {(HOST, n.tcp_port) for n in self.nodes}
+            n.wait_ready(timeout)
+        want = {n.tcp_address for n in self.nodes}
         for a in self.lookup_http_addresses():
             eventually(lambda a=a: want <= node_set(a), timeout, what=f"all nodes in {a}/nodes")
 
-    @staticmethod
-    def _up(n):
-        if not n.alive():
-            raise RuntimeError(f"{n.proc.name} exited with {n.proc.p.returncode}:\n{n.proc.tail()}")
-        return True
-
     def wait_topic(self, topic, nodes, timeout=10):
         """Until every lookup address gives exactly these nodes as the topic's producers."""
-        want = {(HOST, self.nodes[i].tcp_port) for i in nodes}
+        want = {self.nodes[i].tcp_address for i in nodes}
         for a in self.lookup_http_addresses():
             eventually(lambda a=a: producer_set(a, topic) == want, timeout, what=f"{a}/lookup of {topic} = {want}")
 
@@ -505,69 +298,34 @@ class Cluster:
                 what=f"{count} clients of {topic}/{channel} on {n}",
             )
 
-    def channel_sum(self, topic, channel, key):
-        return sum((n.channel_stats(topic, channel) or {}).get(key, 0) for n in self.alive_nodes())
+    def _start_other(self, server):
+        self.others.append(server)
+        return server.start()
 
-    def process(self, name, cmd):
-        """Run one more program that goes away with the cluster."""
-        p = Proc(name, cmd, self.dir, os.path.join(self.dir, f"{name}.log")).start()
-        self.others.append(p)
-        return p
+    def stock_lookupd(self):
+        return self._start_other(Lookupd())
 
-    def stock_lookupd(self, args=()):
-        lk = Lookupd(self.dir, self._port, f"stock-nsqlookupd{len(self.others)}", args)
-        self.others.append(lk.proc)
-        return lk.start()
-
-    def stock_nsqd(self, lookupd_tcp, args=()):
+    def stock_nsqd(self, lookupd_tcp):
         """A stock nsqd that registers at the given lookup TCP addresses."""
-        d = os.path.join(self.dir, f"stock{len(self.others)}")
-        os.makedirs(d, exist_ok=True)
-        n = StockNsqd.__new__(StockNsqd)
-        n.cluster, n.index, n.tcp, n.http = self, 900, addr(self._port()), addr(self._port())
-        n.proc = self.process(
-            f"stock-nsqd{len(self.others)}",
-            [
-                reference_binary("nsqd"),
-                f"-tcp-address={n.tcp}",
-                f"-http-address={n.http}",
-                f"-broadcast-address={HOST}",
-                f"-data-path={d}",
-                *[f"-lookupd-tcp-address={a}" for a in lookupd_tcp],
-                *args,
-            ],
-        )
-        eventually(n.ping, 10, what="stock nsqd /ping")
-        return n
+        flags = [f"-lookupd-tcp-address={a}" for a in lookupd_tcp]
+        return self._start_other(Nsqd("stock nsqd", [reference_binary("nsqd")], *flags))
 
-    def logs(self, n=25):
+    def stock_admin(self):
+        """A stock nsqadmin that asks every lookup address."""
+        return self._start_other(Admin(self.lookup_http_addresses()))
+
+    def logs(self):
         out = []
-        for p in [lk.proc for lk in self.lookupds] + [x.proc for x in self.nodes if x.proc] + self.others:
-            state = "up" if p.alive() else f"exit {p.p.returncode if p.p else None}"
-            out.append(f"---- {p.name} ({state})\n{p.tail(n)}")
+        for server in self.nodes + self.others:
+            if server.proc:
+                state = "up" if server.running() else f"exit {server.proc.returncode}"
+                out.append(f"---- {server.name} ({state})\n{server.log_tail()}")
         return "\n".join(out)
 
     def close(self):
-        for p in self.others + [x.proc for x in self.nodes if x.proc] + [lk.proc for lk in self.lookupds]:
-            p.destroy()
-        for p in self._ports:
-            PORTS.give(p)
-        self._ports = []
-        if self in Cluster.LIVE:
-            Cluster.LIVE.remove(self)
-        if not os.environ.get("INTEROP_KEEP"):
-            shutil.rmtree(self.dir, ignore_errors=True)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *exc):
-        self.close()
-
-
-class StockNsqd(Node):
-    def alive(self):
-        return self.proc.alive()
+        for server in self.nodes + self.others:
+            server.close()
+        Cluster.LIVE.remove(self)
 
 
 # --------------------------------------------------------------------------- lookup helpers
@@ -600,11 +358,3 @@ def topic_set(address):
 
 def channel_set(address, topic):
     return set(get_json(address, f"/channels?topic={quote(topic)}")["channels"])
-
-
-_names = itertools.count()
-
-
-def unique(prefix="t"):
-    """A topic name that no other test uses."""
-    return f"{prefix}_{os.getpid()}_{next(_names)}_{random.randrange(10**6)}"

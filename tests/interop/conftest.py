@@ -7,7 +7,8 @@ import cluster as C
 import pytest
 from clients import Driver
 from cluster import Cluster
-from support import AuthServer, make_certs
+from fakes import AuthServer, grant, permit
+from harness import Certs
 
 
 def pytest_configure(config):
@@ -33,7 +34,7 @@ def pytest_runtest_makereport(item, call):
     rep = out.get_result()
     if rep.failed:
         for c in Cluster.LIVE:
-            rep.sections.append((f"cluster {c.dir}", c.logs()))
+            rep.sections.append((f"cluster of {len(c.nodes)} nodes", c.logs()))
         for d in Driver.LIVE:
             rep.sections.append((f"{d.client} {d.role}", d.report()))
 
@@ -55,7 +56,7 @@ def _running(**kw):
 
 def _still(cluster):
     """A shared cluster must be whole before each test."""
-    dead = [n for n in cluster.nodes if not n.alive()]
+    dead = [n for n in cluster.nodes if not n.running()]
     assert not dead, f"{dead} died in an earlier test:\n{cluster.logs()}"
     return cluster
 
@@ -84,12 +85,12 @@ def short(session_short):
 
 @pytest.fixture(scope="session")
 def certs(tmp_path_factory):
-    return make_certs(tmp_path_factory.mktemp("certs"))
+    return Certs(tmp_path_factory.mktemp("certs"))
 
 
 @pytest.fixture(scope="session")
 def session_tls(certs):
-    yield from _running(n=1, tls=certs)
+    yield from _running(n=1, nsqd_args=certs.server_flags(f"-tls-root-ca-file={certs.ca[0]}"))
 
 
 @pytest.fixture
@@ -100,12 +101,8 @@ def tls(session_tls):
 
 @pytest.fixture(scope="session")
 def auth_server():
-    s = AuthServer(
-        {
-            "all": [{"permissions": ["subscribe", "publish"], "topic": ".*", "channels": [".*"]}],
-            "read": [{"permissions": ["subscribe"], "topic": ".*", "channels": [".*"]}],
-        }
-    )
+    s = AuthServer()
+    s.grants.update(all=grant(permit()), read=grant(permit(permissions=["subscribe"])), wrong=grant())
     yield s
     s.close()
 

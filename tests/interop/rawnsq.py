@@ -1,4 +1,4 @@
-"""Raw sockets: nsqlookupd's V1 protocol, nsqd's V2 protocol, and a recording proxy."""
+"""What the harness's wire client lacks: nsqlookupd's V1 protocol, and a recording proxy."""
 
 import json
 import socket
@@ -6,73 +6,25 @@ import struct
 import threading
 import time
 
-from cluster import HOST, PORTS, addr
+from cluster import addr
+from harness import LOOPBACK, PORTS, Conn
 
 
-def _connect(address, timeout=5.0):
-    host, port = address.rsplit(":", 1)
-    s = socket.create_connection((host, int(port)), timeout=timeout)
-    s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return s
-
-
-class _Raw:
-    def __init__(self, address, magic, timeout=5.0):
-        self.s = _connect(address, timeout)
-        if magic:
-            self.s.sendall(magic)
-
-    def send(self, data):
-        self.s.sendall(data)
-
-    def exactly(self, n):
-        out = b""
-        while len(out) < n:
-            d = self.s.recv(n - len(out))
-            if not d:
-                raise EOFError(f"closed after {len(out)} of {n} bytes")
-            out += d
-        return out
-
-    def closed_by_server(self, timeout=5.0):
-        """True when the server closes (or resets) without sending anything more."""
-        self.s.settimeout(timeout)
-        try:
-            return self.s.recv(1) == b""
-        except ConnectionError:
-            return True
-        except TimeoutError:
-            return False
-
-    def close(self):
-        self.s.close()
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *exc):
-        self.close()
-
-
-class LookupV1(_Raw):
+class LookupV1(Conn):
     """A producer that speaks nsqlookupd's TCP protocol."""
 
-    def __init__(self, address, magic=b"  V1", timeout=5.0):
-        super().__init__(address, magic, timeout)
+    def __init__(self, address, magic=b"  V1"):
+        host, port = address.rsplit(":", 1)
+        super().__init__((host, int(port)), magic)
 
-    def response(self):
-        n = struct.unpack(">i", self.exactly(4))[0]
-        return self.exactly(n)
-
-    def command(self, line):
-        self.send((line if isinstance(line, bytes) else line.encode()) + b"\n")
-        return self.response()
+    def command(self, line, body=None):
+        self.cmd(line, body=body)
+        return self.read_sized()
 
     def identify_raw(self, body):
-        self.send(b"IDENTIFY\n" + struct.pack(">i", len(body)) + body)
-        return self.response()
+        return self.command("IDENTIFY", body)
 
-    def identify(self, tcp_port, http_port, broadcast_address=HOST, version="1.3.0", **more):
+    def identify(self, tcp_port, http_port, broadcast_address=LOOPBACK, version="1.3.0", **more):
         body = {
             "broadcast_address": broadcast_address,
             "tcp_port": tcp_port,
@@ -92,57 +44,6 @@ class LookupV1(_Raw):
         assert r == b"OK", r
 
 
-class V2(_Raw):
-    """A bare nsqd connection."""
-
-    def __init__(self, address, timeout=10.0):
-        super().__init__(address, b"  V2", timeout)
-
-    def frame(self):
-        n = struct.unpack(">i", self.exactly(4))[0]
-        data = self.exactly(n)
-        return struct.unpack(">i", data[:4])[0], data[4:]
-
-    def response(self):
-        """The next frame that is neither a heartbeat (answered) nor a message."""
-        while True:
-            kind, data = self.frame()
-            if (kind, data) == (0, b"_heartbeat_"):
-                self.send(b"NOP\n")
-            elif kind != 2:
-                return kind, data
-
-    def message(self):
-        while True:
-            kind, data = self.frame()
-            if (kind, data) == (0, b"_heartbeat_"):
-                self.send(b"NOP\n")
-            elif kind == 2:
-                return {
-                    "ts": struct.unpack(">q", data[:8])[0],
-                    "attempts": struct.unpack(">H", data[8:10])[0],
-                    "id": data[10:26].decode(),
-                    "body": data[26:],
-                }
-
-    def line(self, text):
-        self.send(text.encode() + b"\n")
-
-    def body(self, text, body):
-        self.send(text.encode() + b"\n" + struct.pack(">i", len(body)) + body)
-
-    def pub(self, topic, body):
-        self.body(f"PUB {topic}", body)
-        return self.response()
-
-    def sub(self, topic, channel, rdy=1):
-        self.line(f"SUB {topic} {channel}")
-        r = self.response()
-        assert r == (0, b"OK"), r
-        if rdy:
-            self.line(f"RDY {rdy}")
-
-
 # --------------------------------------------------------------------------- recording proxy
 
 _WITH_BODY = (b"IDENTIFY", b"AUTH", b"PUB", b"MPUB", b"DPUB")
@@ -156,18 +57,19 @@ class _Pair:
 class Tap:
     """A TCP proxy in front of one node that records a plain-text V2 conversation."""
 
-    def __init__(self, target):
-        self.target, self.port = target, PORTS.take()
+    def __init__(self, node):
+        self.target, self.port = node.tcp_address, PORTS.get()
         self.address = addr(self.port)
         self.pairs, self._socks = [], []
-        self._l = socket.create_server((HOST, self.port))
+        self._l = socket.create_server((LOOPBACK, self.port))
         threading.Thread(target=self._accept, daemon=True).start()
 
     def _accept(self):
         while True:
             try:
                 c, _ = self._l.accept()
-                s = _connect(self.target)
+                s = socket.create_connection(self.target, 5)
+                s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 s.settimeout(None)
             except OSError:
                 return
@@ -214,7 +116,7 @@ class Tap:
                 s.close()
             except OSError:
                 pass
-        PORTS.give(self.port)
+        PORTS.release(self.port)
 
     def __enter__(self):
         return self

@@ -5,8 +5,9 @@ import time
 from itertools import pairwise
 
 from clients import CLIENTS, Consumer, Producer
-from cluster import IS_GRAPEVINE, PORTS, addr, channel_set, eventually, stays, unique
-from rawnsq import V2, Tap
+from cluster import IS_GRAPEVINE, addr, channel_set, eventually, stays
+from harness import PORTS, Conn, unique
+from rawnsq import Tap
 
 # How long a dead node may stay in the lookups (nsqlookupd sees the closed connection at once).
 GONE_S = 15 if IS_GRAPEVINE else 5
@@ -16,7 +17,7 @@ def drained(node, topic, channel="ch"):
     """The channel is empty and nothing is in flight."""
 
     def check():
-        s = node.channel_stats(topic, channel)
+        s = node.channel(topic, channel)
         assert s and s["depth"] == 0 and s["in_flight_count"] == 0 and s["deferred_count"] == 0, s
         return s
 
@@ -44,7 +45,7 @@ def check_agent(client, entry):
 
 def publish_consume(client, cluster, consumer_client=None):
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     bodies = [f"message {i} äöü" for i in range(60)]
     with (
         Consumer(consumer_client or client, topic, nsqd=[node.tcp], max_in_flight=10) as c,
@@ -73,7 +74,7 @@ def backlog_then_consume(client, cluster):
         for b in bodies:
             assert p.pub(topic, b) == "OK"
         assert p.stop() == 0
-    assert node.topic_stats(topic)["depth"] == 25
+    assert node.topic(topic)["depth"] == 25
     with Consumer(client, topic, nsqd=[node.tcp], max_in_flight=5) as c:
         c.wait_bodies(bodies)
         drained(node, topic)
@@ -83,7 +84,7 @@ def two_channels(client, cluster):
     """Every channel gets each message; two consumers of one channel share them."""
     node, topic = cluster.node(1), unique()
     for ch in ("ch_a", "ch_b"):
-        node.create_channel(topic, ch)
+        node.create(topic, ch)
     bodies = [f"m{i}" for i in range(40)]
     with (
         Consumer(client, topic, "ch_a", nsqd=[node.tcp], max_in_flight=1) as a1,
@@ -103,7 +104,7 @@ def two_channels(client, cluster):
 def mpub(client, cluster):
     """Binary and unicode bodies, 200 of them, in one MPUB."""
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     rnd = random.Random(1)
     bodies = [rnd.randbytes(rnd.randrange(1, 400)) + i.to_bytes(2, "big") for i in range(195)]
     bodies += [b"\n", b"\x00", "ünï".encode(), b"a b\r\nc", b" "]
@@ -119,13 +120,13 @@ def mpub(client, cluster):
 def dpub(client, cluster):
     """A deferred message comes after its delay, not before; a plain one overtakes it."""
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     with Producer(client, node.tcp) as p, Consumer(client, topic, nsqd=[node.tcp], max_in_flight=2) as c:
         p.ready()
         one_client(node, topic)
         start = time.time()
         assert p.dpub(topic, "later", 2500) == "OK"
-        assert eventually(lambda: node.channel_stats(topic, "ch")["deferred_count"] == 1, 2)
+        assert eventually(lambda: node.channel(topic, "ch")["deferred_count"] == 1, 2)
         assert p.pub(topic, "now") == "OK"
         # a new channel may be scanned for expired messages only after 5 s
         c.wait_bodies(["now", "later"], timeout=10)
@@ -138,7 +139,7 @@ def dpub(client, cluster):
 def large(client, cluster):
     """A body of exactly max-msg-size (1 MiB), not compressible."""
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     body = random.Random(2).randbytes(1024 * 1024)
     with Producer(client, node.tcp) as p, Consumer(client, topic, nsqd=[node.tcp], max_in_flight=2) as c:
         p.ready()
@@ -157,7 +158,7 @@ def too_large(client, cluster):
         assert p.pub(topic, "fine") == "OK"
         r = p.pub(topic, b"x" * (1024 * 1024 + 1), timeout=20)
         assert r.startswith("error"), r
-    assert node.topic_stats(topic)["message_count"] == 1
+    assert node.topic(topic)["message_count"] == 1
     assert node.ping()
 
 
@@ -166,7 +167,7 @@ def too_large(client, cluster):
 
 def requeue(client, cluster, delay_ms=0):
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     with Consumer(
         client,
         topic,
@@ -192,7 +193,7 @@ def requeue(client, cluster, delay_ms=0):
 def touch(client, short):
     """Without TOUCH the message would time out after 2 s; with it one delivery lasts 7 s."""
     node, topic = short.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     with Consumer(
         client,
         topic,
@@ -204,8 +205,8 @@ def touch(client, short):
         one_client(node, topic)
         node.pub(topic, "slow one")
         c.wait_messages(1)
-        assert eventually(lambda: node.channel_stats(topic, "ch")["in_flight_count"] == 1, 2)
-        stays(lambda: node.channel_stats(topic, "ch")["in_flight_count"] == 1, 6, 0.5, "in flight while touched")
+        assert eventually(lambda: node.channel(topic, "ch")["in_flight_count"] == 1, 2)
+        stays(lambda: node.channel(topic, "ch")["in_flight_count"] == 1, 6, 0.5, "in flight while touched")
         s = drained(node, topic)
         assert (s["timeout_count"], s["requeue_count"]) == (0, 0)
         assert c.attempts_of("slow one") == [1]
@@ -214,7 +215,7 @@ def touch(client, short):
 def timeout(client, short):
     """A message that is never answered comes again; the count of attempts grows."""
     node, topic = short.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     with Consumer(
         client,
         topic,
@@ -236,7 +237,7 @@ def timeout(client, short):
 def max_in_flight(client, cluster):
     """Exactly max_in_flight messages are out at a time."""
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     bodies = [f"m{i}" for i in range(20)]
     with Consumer(client, topic, nsqd=[node.tcp], max_in_flight=5, behave={"mode": "hold"}) as c:
         one_client(node, topic)
@@ -247,7 +248,7 @@ def max_in_flight(client, cluster):
         node.mpub(topic, bodies)
         c.wait_messages(8)
         stays(lambda: len(c.messages) == 8, 1.0)
-        s = node.channel_stats(topic, "ch")
+        s = node.channel(topic, "ch")
         assert (s["in_flight_count"], s["depth"]) == (5, 15)
         c.send(op="release")
         c.wait_bodies(bodies)
@@ -258,10 +259,10 @@ def max_in_flight(client, cluster):
 def backoff(client, cluster):
     """Failures make the library send RDY 0; the node then sends nothing until RDY 1."""
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     bodies = ["bad 1"] + [f"good {i}" for i in range(30)]
     with (
-        Tap(node.tcp) as tap,
+        Tap(node) as tap,
         Consumer(
             client,
             topic,
@@ -293,10 +294,10 @@ def backoff(client, cluster):
 def heartbeats(client, cluster, interval_s=1, idle_s=3.6):
     """Idle for more than three intervals: heartbeats come and are answered, the connection is kept."""
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     with (
-        Tap(node.tcp) as tap,
-        Tap(node.tcp) as ptap,
+        Tap(node) as tap,
+        Tap(node) as ptap,
         Consumer(client, topic, nsqd=[tap.address], heartbeat_s=interval_s) as c,
         Producer(client, ptap.address, heartbeat_s=interval_s) as p,
     ):
@@ -320,8 +321,8 @@ def heartbeats(client, cluster, interval_s=1, idle_s=3.6):
 def graceful_close(client, cluster):
     """After the library's close nothing of it is left on the node and later messages wait."""
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
-    with Tap(node.tcp) as tap, Consumer(client, topic, nsqd=[tap.address], max_in_flight=3) as c:
+    node.create(topic, "ch")
+    with Tap(node) as tap, Consumer(client, topic, nsqd=[tap.address], max_in_flight=3) as c:
         one_client(node, topic)
         node.mpub(topic, ["a", "b", "c"])
         c.wait_bodies(["a", "b", "c"])
@@ -332,7 +333,7 @@ def graceful_close(client, cluster):
         if "cls" in CLIENTS[client]["can"].split():
             assert [x for x in tap.commands() if x[1] == b"CLS"], tap.commands()
     node.pub(topic, "later")
-    eventually(lambda: node.channel_stats(topic, "ch")["depth"] == 1, 3)
+    eventually(lambda: node.channel(topic, "ch")["depth"] == 1, 3)
     with Consumer(client, topic, nsqd=[node.tcp]) as c:
         c.wait_bodies(["later"])
         assert c.attempts_of("later") == [1]
@@ -347,7 +348,7 @@ def discover(client, cluster, per_node=15):
     topic = unique()
     n = len(cluster.nodes)
     for node in cluster.nodes:
-        node.create_channel(topic, "ch")
+        node.create(topic, "ch")
     cluster.wait_topic(topic, range(n))
     with Consumer(client, topic, lookupd=cluster.lookup_http_addresses(), max_in_flight=3 * n) as c:
         cluster.wait_clients(topic, "ch", 1)
@@ -365,7 +366,7 @@ def discover(client, cluster, per_node=15):
 def discover_only_producers(client, cluster):
     """A consumer connects to the nodes that have the topic, not to the others."""
     topic = unique()
-    cluster.node(1).create_channel(topic, "ch")
+    cluster.node(1).create(topic, "ch")
     cluster.wait_topic(topic, [1])
     with Consumer(client, topic, lookupd=cluster.lookup_http_addresses(), max_in_flight=3) as c:
         cluster.wait_clients(topic, "ch", 1, [1])
@@ -373,7 +374,7 @@ def discover_only_producers(client, cluster):
         c.wait_bodies(["here"])
         time.sleep(1.2)
         for i in (0, 2):
-            assert cluster.node(i).topic_stats(topic) is None
+            assert cluster.node(i).topic(topic) is None
 
 
 def topic_appears_later(client, cluster):
@@ -393,7 +394,7 @@ def node_joins(client, new_cluster):
     """A third node is added while the consumer runs."""
     cluster, topic = new_cluster(2), unique()
     for node in cluster.nodes:
-        node.create_channel(topic, "ch")
+        node.create(topic, "ch")
     cluster.wait_topic(topic, [0, 1])
     with Consumer(client, topic, lookupd=cluster.lookup_http_addresses(), max_in_flight=6) as c:
         cluster.wait_clients(topic, "ch", 1)
@@ -410,7 +411,7 @@ def node_dies(client, new_cluster, rejoin=False):
     """SIGKILL of one of three nodes while consuming: the others go on."""
     cluster, topic = new_cluster(3), unique()
     for node in cluster.nodes:
-        node.create_channel(topic, "ch")
+        node.create(topic, "ch")
     cluster.wait_topic(topic, [0, 1, 2])
     with Consumer(client, topic, lookupd=cluster.lookup_http_addresses(), max_in_flight=6, msg_timeout_ms=3000) as c:
         cluster.wait_clients(topic, "ch", 1)
@@ -441,12 +442,12 @@ def node_dies(client, new_cluster, rejoin=False):
 def negotiate(client, cluster, features, certs=None):
     """features: of tls, snappy, deflate. Both directions, small, compressible and random bodies."""
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     rnd = random.Random(3)
     bodies = ["small", b"compressible " * 20000, rnd.randbytes(200_000), b"\x00" * 70_000, rnd.randbytes(65536)]
     options = {f: True for f in features if f != "tls"}
     if "tls" in features:
-        options["tls"] = {"ca": certs.ca}
+        options["tls"] = {"ca": certs.ca[0]}
     with (
         Producer(client, node.tcp, **options) as p,
         Consumer(client, topic, nsqd=[node.tcp], max_in_flight=3, **options) as c,
@@ -476,26 +477,26 @@ def auth(client, cluster, server):
     ):
         p.ready()
         entry = one_client(node, topic)
-        assert entry["authed"] is True and entry["auth_identity"] == "tester", entry
-        assert entry["auth_identity_url"] == "http://id.example"
+        assert entry["authed"] is True and entry["auth_identity"] == "joe", entry
+        assert entry["auth_identity_url"] == "http://joe.example"
         for i in range(5):
             assert p.pub(topic, f"m{i}") == "OK"
         c.wait_bodies([f"m{i}" for i in range(5)])
         drained(node, topic)
-    asked = [q for path, q in server.requests if q["secret"] == "all" and path == "/auth"]
-    assert asked and all(q["tls"] == "false" and q["remote_ip"] == "127.0.0.1" for q in asked)
+    asked = [r.query for r in server.requests if r.query["secret"] == ["all"] and r.path == "/auth"]
+    assert asked and all(q["tls"] == ["false"] and q["remote_ip"] == ["127.0.0.1"] for q in asked)
 
 
 def auth_refused(client, cluster):
     """A wrong secret gets nothing; a read-only one cannot publish."""
     node, topic = cluster.node(0), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     node.pub(topic, "secret thing")
     with Consumer(client, topic, nsqd=[node.tcp], auth="wrong") as c:
         time.sleep(1.5)
         assert not c.messages
         assert not node.clients(topic, "ch")
-    s = node.channel_stats(topic, "ch")
+    s = node.channel(topic, "ch")
     assert (s["depth"], s["in_flight_count"], s["message_count"]) == (1, 0, 1)
     with Consumer(client, topic, nsqd=[node.tcp], auth="read") as c:
         c.wait_bodies(["secret thing"])
@@ -506,7 +507,7 @@ def two_lookups(client, new_cluster):
     """Both lookups (or all nodes) name the same producers: no second connection, no message twice."""
     cluster, topic = new_cluster(2, lookupds=2), unique()
     for node in cluster.nodes:
-        node.create_channel(topic, "ch")
+        node.create(topic, "ch")
     cluster.wait_topic(topic, [0, 1])
     with Consumer(client, topic, lookupd=cluster.lookup_http_addresses(), max_in_flight=4, poll_s=1) as c:
         cluster.wait_clients(topic, "ch", 1)
@@ -520,9 +521,9 @@ def two_lookups(client, new_cluster):
 
 def one_lookup_down(client, cluster):
     """One of the configured lookup addresses refuses connections."""
-    topic, port = unique(), PORTS.take()
+    topic, port = unique(), PORTS.get()
     try:
-        cluster.node(0).create_channel(topic, "ch")
+        cluster.node(0).create(topic, "ch")
         cluster.wait_topic(topic, [0])
         lookups = [addr(port), cluster.lookup_http_addresses()[0]]
         with Consumer(client, topic, lookupd=lookups, max_in_flight=2) as c:
@@ -530,31 +531,29 @@ def one_lookup_down(client, cluster):
             cluster.node(0).pub(topic, "found")
             c.wait_bodies(["found"])
     finally:
-        PORTS.give(port)
+        PORTS.release(port)
 
 
 def first_pub_creates_known_channels(cluster, publish):
     """A node that gets a topic's first message knows the channels that exist elsewhere in time."""
     topic = unique()
     for ch in ("one", "two"):
-        cluster.node(0).create_channel(topic, ch)
-    cluster.node(1).create_channel(topic, "three")
-    with V2(cluster.node(0).tcp) as e:
-        e.sub(topic, "eph#ephemeral", rdy=0)
+        cluster.node(0).create(topic, ch)
+    cluster.node(1).create(topic, "three")
+    with Conn(cluster.node(0)) as e:
+        e.sub(topic, "eph#ephemeral")
         want = {"one", "two", "three", "eph#ephemeral"}
         for a in cluster.lookup_http_addresses():
             eventually(lambda a=a: channel_set(a, topic) == want, 5, what=f"{want} in {a}/channels")
         third = cluster.node(2)
-        assert third.topic_stats(topic) is None
+        assert third.topic(topic) is None
         publish(third, topic, b"the first")
         for ch in ("one", "two", "three"):
-            eventually(lambda ch=ch: third.channel_stats(topic, ch)["depth"] == 1, 3, what=f"the first message in {ch}")
-        assert {c["channel_name"] for c in third.topic_stats(topic)["channels"]} == want - {"eph#ephemeral"}
-        assert third.topic_stats(topic)["depth"] == 0
+            eventually(lambda ch=ch: third.channel(topic, ch)["depth"] == 1, 3, what=f"the first message in {ch}")
+        assert {c["channel_name"] for c in third.topic(topic)["channels"]} == want - {"eph#ephemeral"}
+        assert third.topic(topic)["depth"] == 0
     for ch in ("one", "two", "three"):
-        with V2(third.tcp) as c:
-            c.sub(topic, ch)
-            m = c.message()
-            assert (m["body"], m["attempts"]) == (b"the first", 1)
-            c.line(f"FIN {m['id']}")
+        with Conn(third) as c:
+            [m] = c.sub(topic, ch).rdy(1).read_messages(1)
+            assert (m.body, m.attempts) == (b"the first", 1)
         drained(third, topic, ch)

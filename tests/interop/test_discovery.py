@@ -3,7 +3,7 @@
 import pytest
 import scenarios as S
 from clients import with_clients
-from rawnsq import V2
+from harness import Conn
 
 
 @with_clients("lookup")
@@ -47,8 +47,8 @@ def test_one_lookup_down(client, cluster3):
 
 
 def _tcp_pub(node, topic, body):
-    with V2(node.tcp) as c:
-        assert c.pub(topic, body) == (0, b"OK")
+    with Conn(node) as c:
+        c.pub(topic, body)
 
 
 def _http_pub(node, topic, body):

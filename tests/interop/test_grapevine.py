@@ -4,22 +4,9 @@ import time
 
 import pytest
 from clients import Consumer
-from cluster import (
-    HOST,
-    Cluster,
-    channel_set,
-    eventually,
-    get,
-    get_json,
-    lookup,
-    node_set,
-    post,
-    producer_set,
-    stays,
-    topic_set,
-    unique,
-)
-from rawnsq import V2, LookupV1
+from cluster import channel_set, eventually, get, get_json, lookup, node_set, post, producer_set, stays, topic_set
+from harness import LOOPBACK, Conn, unique
+from rawnsq import LookupV1
 from views import addresses, disagreements, key, lookup_view, lookup_wrong, nodes_view, topic_somewhere, within
 
 pytestmark = pytest.mark.grapevine_only
@@ -38,9 +25,9 @@ def test_five_nodes_agree(new_cluster):
     }
     for t, (where, channels) in topics.items():
         for i in where:
-            c.node(i).create_topic(t)
+            c.node(i).create(t)
             for ch in channels:
-                c.node(i).create_channel(t, ch)
+                c.node(i).create(t, ch)
     within(5, lambda: disagreements(c, range(5), topics), "all five nodes agree")
     stays(lambda: not disagreements(c, range(5), topics), 2, 0.5)
 
@@ -48,15 +35,15 @@ def test_five_nodes_agree(new_cluster):
 def test_producer_fields_everywhere(new_cluster):
     """A producer looks the same from every node (remote_address aside)."""
     c, topic = new_cluster(3, nsqd_args=["-topology-region=eu", "-topology-zone=z9"]), unique()
-    c.node(1).create_channel(topic, "c")
+    c.node(1).create(topic, "c")
     within(3, lambda: lookup_wrong(c, topic, [1]), "the topic everywhere")
-    info = get_json(c.node(1).http, "/info")
+    info = get_json(c.node(1).web, "/info")
     for _, a in addresses(c):
         d = get_json(a, f"/lookup?topic={topic}")
         [p] = d["producers"]
         assert {k: v for k, v in p.items() if k != "remote_address"} == {
             "hostname": info["hostname"],
-            "broadcast_address": HOST,
+            "broadcast_address": LOOPBACK,
             "tcp_port": c.node(1).tcp_port,
             "http_port": c.node(1).http_port,
             "version": info["version"],
@@ -87,9 +74,9 @@ def test_many_topics(new_cluster):
     topics = {}
     for i in range(200):
         t = f"{base}.{i}"
-        c.node(i % 4).create_topic(t)
+        c.node(i % 4).create(t)
         for ch in ("one", "two"):
-            c.node(i % 4).action("/channel/create", topic=t, channel=ch)
+            c.node(i % 4).must("/channel/create", topic=t, channel=ch)
         topics[t] = ((i % 4,), {"one", "two"})
 
     def wrong():
@@ -107,7 +94,7 @@ def test_kill_and_restart(new_cluster):
     """SIGKILL: gone from every /lookup within 15 s; restart: back within 5 s, once."""
     c, topic = new_cluster(4), unique()
     for i in (0, 2):
-        c.node(i).create_channel(topic, "c")
+        c.node(i).create(topic, "c")
     within(5, lambda: disagreements(c, range(4), {topic: ((0, 2), {"c"})}), "before")
     c.kill(2)
     within(15, lambda: lookup_wrong(c, topic, [0]), "the killed node is gone from /lookup")
@@ -120,7 +107,7 @@ def test_kill_and_restart(new_cluster):
 def test_quick_restart(new_cluster):
     """SIGKILL and an immediate restart, three times: never listed twice, back within 5 s."""
     c, topic = new_cluster(3), unique()
-    c.node(1).create_channel(topic, "c")
+    c.node(1).create(topic, "c")
     within(5, lambda: disagreements(c, range(3), {topic: ((1,), {"c"})}), "before")
     for _ in range(3):
         c.kill(1)
@@ -138,7 +125,7 @@ def test_graceful_leave(new_cluster):
     """SIGTERM: gone everywhere within 2 s of the exit, exit status 0."""
     c, topic = new_cluster(4), unique()
     for i in (1, 3):
-        c.node(i).create_topic(topic)
+        c.node(i).create(topic)
     within(5, lambda: lookup_wrong(c, topic, [1, 3]), "before")
     assert c.stop(3) == 0
     within(2, lambda: lookup_wrong(c, topic, [1]), "gone from /lookup")
@@ -151,13 +138,13 @@ def test_frozen_node_recovers(new_cluster):
     """SIGSTOP for 30 s, SIGCONT: listed again everywhere within 15 s, its own view is whole, it works."""
     c, topic = new_cluster(4), unique()
     for i in (0, 2):
-        c.node(i).create_channel(topic, "c")
+        c.node(i).create(topic, "c")
     within(5, lambda: disagreements(c, range(4), {topic: ((0, 2), {"c"})}), "before")
     c.pause(2)
     late = unique()
     try:
         time.sleep(5)
-        c.node(0).create_topic(late)  # something it has to catch up with
+        c.node(0).create(late)  # something it has to catch up with
         time.sleep(25)
         others = [c.node(i) for i in (0, 1, 3)]
         for n in others:
@@ -166,16 +153,16 @@ def test_frozen_node_recovers(new_cluster):
         c.resume(2)
     within(15, lambda: disagreements(c, range(4), {topic: ((0, 2), {"c"}), late: ((0,), set())}), "recovered")
     c.node(2).pub(topic, "still alive")
-    with V2(c.node(2).tcp) as v:
-        v.sub(topic, "c")
-        assert v.message()["body"] == b"still alive"
+    with Conn(c.node(2)) as v:
+        v.sub(topic, "c").rdy(1)
+        assert v.read_message(10).body == b"still alive"
     stays(lambda: not disagreements(c, range(4), {topic: ((0, 2), {"c"})}, http_too=False), 5, 0.5)
 
 
 def test_join_through_another_node(new_cluster):
     """The seed is killed; a new node joins through a different one."""
     c, topic = new_cluster(3, seeds=(0,)), unique()
-    c.node(2).create_topic(topic)
+    c.node(2).create(topic)
     within(5, lambda: lookup_wrong(c, topic, [2]), "before")
     c.kill(0)
     c.add(seeds=[2])
@@ -187,7 +174,7 @@ def test_join_through_another_node(new_cluster):
 def test_dead_seed_first(new_cluster):
     """Of two seeds the first is dead: the node still joins (and starts although a seed is dead)."""
     c, topic = new_cluster(3), unique()
-    c.node(1).create_topic(topic)
+    c.node(1).create(topic)
     c.kill(0)
     c.add(seeds=[0, 1])
     within(20, lambda: disagreements(c, [1, 2, 3], {topic: ((1,), set())}), "joined")
@@ -199,9 +186,9 @@ def test_full_restart(new_cluster):
     topics = {unique(): ((0, 3), {"c"}), unique(): ((1,), {"d"}), unique(): ((2,), set())}
     for t, (where, channels) in topics.items():
         for i in where:
-            c.node(i).create_topic(t)
+            c.node(i).create(t)
             for ch in channels:
-                c.node(i).create_channel(t, ch)
+                c.node(i).create(t, ch)
     within(5, lambda: disagreements(c, range(4), topics), "before")
     for i in range(4):
         assert c.stop(i) == 0
@@ -219,7 +206,7 @@ def test_deleted_topic_stays_away(new_cluster):
     """As nsqadmin deletes: on every lookup, then on every producer. No gossip brings it back."""
     c, topic = new_cluster(4), unique()
     for i in (1, 2):
-        c.node(i).create_channel(topic, "c")
+        c.node(i).create(topic, "c")
     within(5, lambda: disagreements(c, range(4), {topic: ((1, 2), {"c"})}), "before")
     for a in c.lookup_http_addresses():
         assert post(a, f"/topic/delete?topic={topic}").status == 200
@@ -235,7 +222,7 @@ def test_deleted_topic_stays_away(new_cluster):
 def test_deleted_while_one_is_down(new_cluster):
     """A topic is deleted while a node without it is down: that node does not bring it back."""
     c, topic = new_cluster(3), unique()
-    c.node(0).create_channel(topic, "c")
+    c.node(0).create(topic, "c")
     within(5, lambda: lookup_wrong(c, topic, [0]), "before")
     c.kill(2)
     within(15, lambda: disagreements(c, [0, 1], {}), "node 3 is gone")
@@ -252,12 +239,12 @@ def test_deleted_channel(new_cluster):
     c, topic = new_cluster(3), unique()
     for i in (0, 1):
         for ch in ("keep", "drop"):
-            c.node(i).create_channel(topic, ch)
+            c.node(i).create(topic, ch)
     within(5, lambda: disagreements(c, range(3), {topic: ((0, 1), {"keep", "drop"})}), "before")
     for a in c.lookup_http_addresses():
         assert post(a, f"/channel/delete?topic={topic}&channel=drop").status in (200, 404)
     for i in (0, 1):
-        c.node(i).action("/channel/delete", topic=topic, channel="drop")
+        c.node(i).must("/channel/delete", topic=topic, channel="drop")
     within(5, lambda: disagreements(c, range(3), {topic: ((0, 1), {"keep"})}), "dropped everywhere")
     stays(lambda: not disagreements(c, range(3), {topic: ((0, 1), {"keep"})}), 6, 0.5)
 
@@ -268,7 +255,7 @@ def test_first_pub_right_after_joining(new_cluster):
     for _ in range(3):
         topic = unique()
         for i, ch in ((0, "a"), (1, "b"), (1, "c")):
-            c.node(i).create_channel(topic, ch)
+            c.node(i).create(topic, ch)
         within(5, lambda topic=topic: lookup_wrong(c, topic, [0, 1]), "known")
         n = c.add()
         eventually(
@@ -280,15 +267,15 @@ def test_first_pub_right_after_joining(new_cluster):
         n.pub(topic, "first")
         for ch in ("a", "b", "c"):
             eventually(
-                lambda n=n, topic=topic, ch=ch: n.channel_stats(topic, ch)["depth"] == 1, 3, what=f"the message in {ch}"
+                lambda n=n, topic=topic, ch=ch: n.channel(topic, ch)["depth"] == 1, 3, what=f"the message in {ch}"
             )
 
 
 def test_ephemeral_names_end(new_cluster):
     """An ephemeral channel and topic are known everywhere while used, and vanish everywhere."""
     c, topic = new_cluster(3), unique("eph")[:50] + "#ephemeral"
-    with V2(c.node(0).tcp) as v:
-        v.sub(topic, "ch#ephemeral")
+    with Conn(c.node(0)) as v:
+        v.sub(topic, "ch#ephemeral").rdy(1)
         within(2, lambda: lookup_wrong(c, topic, [0]), "the topic everywhere")
         within(2, lambda: [a for _, a in addresses(c) if channel_set(a, topic) != {"ch#ephemeral"}], "the channel too")
     within(5, lambda: topic_somewhere(c, topic), "gone everywhere")
@@ -298,12 +285,12 @@ def test_two_clusters_do_not_mix(new_cluster):
     """Clusters that share no seed know nothing of each other."""
     one, two = new_cluster(2), new_cluster(2)
     t1, t2 = unique(), unique()
-    one.node(0).create_topic(t1)
-    two.node(1).create_topic(t2)
+    one.node(0).create(t1)
+    two.node(1).create(t2)
     within(3, lambda: disagreements(one, range(2), {t1: ((0,), set())}), "cluster one")
     within(3, lambda: disagreements(two, range(2), {t2: ((1,), set())}), "cluster two")
     stays(lambda: not disagreements(one, range(2), {}) and not disagreements(two, range(2), {}), 4, 0.5)
-    assert lookup(one.node(0).lookup_http, t2).status == 404 and lookup(two.node(0).http, t1).status == 404
+    assert lookup(one.node(0).lookup_http, t2).status == 404 and lookup(two.node(0).web, t1).status == 404
 
 
 def test_raw_registration_is_gossiped(new_cluster):
@@ -336,14 +323,14 @@ def test_stock_nsqd_registers(new_cluster):
     """A stock nsqd at one node's lookup TCP address: in every node's /lookup; its clients find it."""
     c, topic = new_cluster(3), unique()
     stock = c.stock_nsqd([c.node(1).lookup_tcp])
-    stock.create_channel(topic, "ch")
-    want = {(HOST, stock.tcp_port)}
+    stock.create(topic, "ch")
+    want = {(LOOPBACK, stock.tcp_port)}
     within(3, lambda: [a for a in c.lookup_http_addresses() if producer_set(a, topic) != want], "in every /lookup")
     within(3, lambda: [a for a in c.lookup_http_addresses() if not want <= set(nodes_view(a))], "in every /nodes")
     with Consumer("pynsq", topic, lookupd=[c.node(2).lookup_http]) as k:
         stock.pub(topic, "from a stock nsqd")
         k.wait_bodies(["from a stock nsqd"])
-    stock.proc.kill()
+    stock.kill()
     within(15, lambda: [a for a in c.lookup_http_addresses() if producer_set(a, topic)], "gone after its death")
 
 
@@ -351,12 +338,12 @@ def test_stock_nsqd_registers(new_cluster):
 def test_stock_nsqd_learns_channels(new_cluster):
     """A stock nsqd asks the node it is registered with for a new topic's channels (HTTP, from IDENTIFY's answer)."""
     c, topic = new_cluster(2), unique()
-    c.node(0).create_channel(topic, "known")
+    c.node(0).create(topic, "known")
     eventually(lambda: channel_set(c.node(1).lookup_http, topic) == {"known"}, 3)
     stock = c.stock_nsqd([c.node(1).lookup_tcp])
-    eventually(lambda: (HOST, stock.tcp_port) in node_set(c.node(1).lookup_http), 5)
+    eventually(lambda: (LOOPBACK, stock.tcp_port) in node_set(c.node(1).lookup_http), 5)
     stock.pub(topic, "m")
-    eventually(lambda: stock.channel_stats(topic, "known")["depth"] == 1, 3)
+    eventually(lambda: stock.channel(topic, "known")["depth"] == 1, 3)
 
 
 @pytest.mark.reference_binaries("nsqlookupd")
@@ -365,15 +352,15 @@ def test_registers_with_stock_nsqlookupd(new_cluster):
     c, topic = new_cluster(1), unique()
     stock = c.stock_lookupd()
     n = c.add(extra=[f"-lookupd-tcp-address={stock.tcp}"])
-    eventually(lambda: node_set(stock.http) == {key(n)}, 5, what="in the stock /nodes")
-    n.create_channel(topic, "c")
-    eventually(lambda: producer_set(stock.http, topic) == {key(n)} and channel_set(stock.http, topic) == {"c"}, 3)
-    [p] = get_json(stock.http, f"/lookup?topic={topic}")["producers"]
-    assert (p["http_port"], p["version"]) == (n.http_port, get_json(n.http, "/info")["version"])
+    eventually(lambda: node_set(stock.web) == {key(n)}, 5, what="in the stock /nodes")
+    n.create(topic, "c")
+    eventually(lambda: producer_set(stock.web, topic) == {key(n)} and channel_set(stock.web, topic) == {"c"}, 3)
+    [p] = get_json(stock.web, f"/lookup?topic={topic}")["producers"]
+    assert (p["http_port"], p["version"]) == (n.http_port, get_json(n.web, "/info")["version"])
     n.delete_topic(topic)
-    eventually(lambda: producer_set(stock.http, topic) == set(), 3)
-    n.proc.kill()
-    eventually(lambda: node_set(stock.http) == set(), 5)
+    eventually(lambda: producer_set(stock.web, topic) == set(), 3)
+    n.kill()
+    eventually(lambda: node_set(stock.web) == set(), 5)
 
 
 @pytest.mark.reference_binaries("nsqadmin")
@@ -381,10 +368,10 @@ def test_nsqadmin_lists_everything(new_cluster):
     """A stock nsqadmin over all nodes: topics, nodes, channels, each once."""
     c, topic = new_cluster(3), unique()
     for i in (0, 2):
-        c.node(i).create_channel(topic, "ch")
+        c.node(i).create(topic, "ch")
         c.node(i).mpub(topic, ["a", "b", "c"])
     within(5, lambda: disagreements(c, range(3), {topic: ((0, 2), {"ch"})}), "before")
-    admin = start_nsqadmin(c)
+    admin = c.stock_admin().web
     assert topic in get_json(admin, "/api/topics")["topics"]
     nodes = get_json(admin, "/api/nodes")["nodes"]
     assert sorted(n["tcp_port"] for n in nodes) == sorted(n.tcp_port for n in c.nodes)
@@ -394,19 +381,3 @@ def test_nsqadmin_lists_everything(new_cluster):
     assert [x["channel_name"] for x in t["channels"]] == ["ch"] and t["channels"][0]["depth"] == 6
     ch = get_json(admin, f"/api/topics/{topic}/ch")
     assert len(ch["nodes"]) == 2 and ch["depth"] == 6
-
-
-def start_nsqadmin(c: Cluster):
-    from cluster import addr, reference_binary
-
-    a = addr(c._port())
-    c.process(
-        "nsqadmin",
-        [
-            reference_binary("nsqadmin"),
-            f"-http-address={a}",
-            *[f"-lookupd-http-address={x}" for x in c.lookup_http_addresses()],
-        ],
-    )
-    eventually(lambda: get(a, "/ping").body == b"OK", 10, what="nsqadmin /ping")
-    return a

@@ -5,21 +5,9 @@ import re
 import socket
 
 import pytest
-from cluster import (
-    HOST,
-    channel_set,
-    eventually,
-    get,
-    get_json,
-    http_call,
-    lookup,
-    node_list,
-    post,
-    producer_set,
-    topic_set,
-    unique,
-)
-from rawnsq import V2, LookupV1
+from cluster import TOPOLOGY, channel_set, eventually, get, get_json, lookup, node_list, post, producer_set, topic_set
+from harness import LOOPBACK, Conn, http_call, unique
+from rawnsq import LookupV1
 
 V1 = "nsq; version=1.0"
 JSON = "application/json; charset=utf-8"
@@ -74,8 +62,8 @@ def test_info(a):
 
 def test_lookup_known(a, cluster3):
     topic, node = unique(), cluster3.node(1)
-    node.create_channel(topic, "c1")
-    node.action("/channel/create", topic=topic, channel="c2")
+    node.create(topic, "c1")
+    node.must("/channel/create", topic=topic, channel="c2")
     cluster3.wait_topic(topic, [1])
     eventually(lambda: channel_set(a, topic) == {"c1", "c2"}, 3)
     d = data(lookup(a, topic))
@@ -88,20 +76,19 @@ def test_lookup_known(a, cluster3):
         "tcp_port",
         "http_port",
         "version",
-        "topology_zone",
-        "topology_region",
+        *TOPOLOGY,
     }
-    assert (p["broadcast_address"], p["tcp_port"], p["http_port"]) == (HOST, node.tcp_port, node.http_port)
+    assert (p["broadcast_address"], p["tcp_port"], p["http_port"]) == (LOOPBACK, node.tcp_port, node.http_port)
     assert isinstance(p["tcp_port"], int) and isinstance(p["remote_address"], str)
-    assert p["hostname"] == get_json(node.http, "/info")["hostname"]
-    assert p["version"] == get_json(node.http, "/info")["version"]
-    assert (p["topology_zone"], p["topology_region"]) == ("", "")
+    assert p["hostname"] == get_json(node.web, "/info")["hostname"]
+    assert p["version"] == get_json(node.web, "/info")["version"]
+    assert all(p[field] == "" for field in TOPOLOGY)
 
 
 def test_lookup_several_producers(a, cluster3):
     topic = unique()
     for n in cluster3.nodes:
-        n.create_topic(topic)
+        n.create(topic)
     cluster3.wait_topic(topic, [0, 1, 2])
     d = data(lookup(a, topic))
     assert len(d["producers"]) == 3 and d["channels"] == []
@@ -138,7 +125,7 @@ def test_client_headers_are_ignored(a):
 def test_topics(a, cluster3):
     names = {unique() for _ in range(5)}
     for i, t in enumerate(names):
-        cluster3.node(i % 3).create_topic(t)
+        cluster3.node(i % 3).create(t)
     eventually(lambda: names <= topic_set(a), 5)
     d = data(get(a, "/topics"))
     assert set(d) == {"topics"} and len(d["topics"]) == len(set(d["topics"])), "no duplicates"
@@ -146,9 +133,9 @@ def test_topics(a, cluster3):
 
 def test_channels(a, cluster3):
     topic = unique()
-    cluster3.node(0).create_channel(topic, "from0")
-    cluster3.node(2).create_channel(topic, "from2")
-    cluster3.node(2).create_channel(topic, "from0")
+    cluster3.node(0).create(topic, "from0")
+    cluster3.node(2).create(topic, "from2")
+    cluster3.node(2).create(topic, "from0")
     eventually(lambda: channel_set(a, topic) == {"from0", "from2"}, 5)
     assert sorted(data(get(a, f"/channels?topic={topic}"))["channels"]) == ["from0", "from2"]
     assert data(get(a, f"/channels?topic={unique()}")) == {"channels": []}
@@ -158,13 +145,13 @@ def test_channels(a, cluster3):
 def test_nodes(a, cluster3):
     topics = [unique(), unique()]
     for t in topics:
-        cluster3.node(0).create_topic(t)
+        cluster3.node(0).create(t)
         cluster3.wait_topic(t, [0])
 
     def check():
         d = data(get(a, "/nodes"))
         assert set(d) == {"producers"}
-        ours = [p for p in d["producers"] if p["broadcast_address"] == HOST]
+        ours = [p for p in d["producers"] if p["broadcast_address"] == LOOPBACK]
         by_port = {p["tcp_port"]: p for p in ours}
         assert len(ours) == 3 and set(by_port) == {n.tcp_port for n in cluster3.nodes}
         for n in cluster3.nodes:
@@ -176,8 +163,7 @@ def test_nodes(a, cluster3):
                 "tcp_port",
                 "http_port",
                 "version",
-                "topology_zone",
-                "topology_region",
+                *TOPOLOGY,
                 "tombstones",
                 "topics",
             }
@@ -190,6 +176,7 @@ def test_nodes(a, cluster3):
     eventually(check, 5)
 
 
+@pytest.mark.grapevine_only
 def test_nodes_topology(new_cluster):
     c = new_cluster(1, nsqd_args=["-topology-region=eu", "-topology-zone=eu-3"])
     [p] = node_list(c.lookup_http_addresses()[0])
@@ -326,9 +313,9 @@ def test_parameters_only_from_the_query(a):
 def test_ephemeral_channel_goes(a, cluster3):
     """The last consumer of an ephemeral channel leaves: the channel is no longer announced."""
     topic = unique()
-    cluster3.node(0).create_channel(topic, "stays")
-    with V2(cluster3.node(0).tcp) as c:
-        c.sub(topic, "goes#ephemeral")
+    cluster3.node(0).create(topic, "stays")
+    with Conn(cluster3.node(0)) as c:
+        c.sub(topic, "goes#ephemeral").rdy(1)
         eventually(lambda: channel_set(a, topic) == {"stays", "goes#ephemeral"}, 5)
     eventually(lambda: channel_set(a, topic) == {"stays"}, 5)
 
@@ -336,7 +323,7 @@ def test_ephemeral_channel_goes(a, cluster3):
 def test_topic_deleted_on_its_node(a, cluster3):
     topic = unique()
     for i in (0, 1):
-        cluster3.node(i).create_channel(topic, "c")
+        cluster3.node(i).create(topic, "c")
     cluster3.wait_topic(topic, [0, 1])
     cluster3.node(0).delete_topic(topic)
     cluster3.wait_topic(topic, [1])

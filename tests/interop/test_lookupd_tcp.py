@@ -4,19 +4,8 @@ import json
 import struct
 
 import pytest
-from cluster import (
-    HOST,
-    channel_set,
-    eventually,
-    get,
-    get_json,
-    lookup,
-    node_list,
-    post,
-    producer_set,
-    topic_set,
-    unique,
-)
+from cluster import TOPOLOGY, channel_set, eventually, get, get_json, lookup, node_list, post, producer_set, topic_set
+from harness import LOOPBACK, unique
 from rawnsq import LookupV1
 
 ADDR = "nsqd-7.example.internal"
@@ -53,14 +42,15 @@ def ours(a):
 
 def fatal(c, answer, text):
     assert answer == text, answer
-    assert c.closed_by_server(), "the connection must be closed after an error"
+    c.expect_closed()
+    assert not c.buf, "nothing may follow the error"
 
 
 def test_identify(v1, tcp, a):
     d = json.loads(v1.identify(4150, 4151))
     assert set(d) == {"broadcast_address", "hostname", "http_port", "tcp_port", "version"}
     assert (d["broadcast_address"], d["tcp_port"], d["http_port"]) == (
-        HOST,
+        LOOPBACK,
         int(tcp.split(":")[1]),
         int(a.split(":")[1]),
     )
@@ -82,7 +72,7 @@ def test_register(ident, a):
     [p] = d["producers"]
     assert (p["broadcast_address"], p["tcp_port"], p["http_port"]) == (ADDR, 4150, 4151)
     assert (p["hostname"], p["version"]) == ("raw-host", "1.3.0")
-    assert p["remote_address"] == f"{HOST}:{ident.s.getsockname()[1]}"
+    assert p["remote_address"] == f"{LOOPBACK}:{ident.sock.getsockname()[1]}"
     ident.register(topic, "c1")
     ident.register(topic, "c2")
     ident.register(topic, "c1")
@@ -122,8 +112,9 @@ def test_identify_fields_are_passed_on(tcp, a):
             "0.3.8-alpha",
             "h-9",
         )
-        assert (p["topology_zone"], p["topology_region"]) == ("z1", "r1")
-        assert p["remote_address"].startswith(HOST), "what the peer sends is overwritten"
+        if TOPOLOGY:
+            assert (p["topology_zone"], p["topology_region"]) == ("z1", "r1")
+        assert p["remote_address"].startswith(LOOPBACK), "what the peer sends is overwritten"
 
 
 def test_unregister_channel(ident, a):
@@ -190,7 +181,7 @@ def test_pipelined_and_crlf(tcp, a):
     with LookupV1(tcp) as c:
         c.identify(4150, 4151, broadcast_address=ADDR)
         c.send(b"".join(f"REGISTER {t} c\r\n".encode() for t in topics) + b"PING\r\n")
-        assert [c.response() for _ in range(151)] == [b"OK"] * 151
+        assert [c.read_sized() for _ in range(151)] == [b"OK"] * 151
         assert set(topics) <= topic_set(a)
         [n] = ours(a)
         assert set(n["topics"]) == set(topics) and len(n["tombstones"]) == 150
@@ -202,15 +193,15 @@ def test_slow_bytes(tcp):
     with LookupV1(tcp, magic=b"") as c:
         for b in b"  V1PING\nPI":
             c.send(bytes([b]))
-        assert c.response() == b"OK"
+        assert c.read_sized() == b"OK"
         c.send(b"NG\n")
-        assert c.response() == b"OK"
+        assert c.read_sized() == b"OK"
 
 
 def test_bad_magic(tcp):
     for magic in (b"  V2", b"GET "):
         with LookupV1(tcp, magic=magic) as c:
-            fatal(c, c.response(), b"E_BAD_PROTOCOL")
+            fatal(c, c.read_sized(), b"E_BAD_PROTOCOL")
 
 
 def test_invalid_command(v1):
@@ -261,9 +252,9 @@ def test_identify_absurd_length(new_cluster, length):
     c = new_cluster(1)
     with LookupV1(c.lookup_tcp_addresses()[0]) as v1:
         v1.send(b"IDENTIFY\n" + struct.pack(">i", length) + b"{}")
-        v1.s.settimeout(2)
+        v1.sock.settimeout(2)
         try:
-            v1.s.recv(100)
+            v1.sock.recv(100)
         except OSError:
             pass
     for address in c.lookup_http_addresses():

@@ -5,7 +5,8 @@ import time
 import pytest
 import scenarios as S
 from clients import Consumer, with_clients
-from cluster import stays, unique
+from cluster import stays
+from harness import unique
 
 
 @with_clients()
@@ -92,7 +93,7 @@ def test_volume(client, cluster3):
     """3000 messages from three nodes, max_in_flight 300: each exactly once."""
     topic = unique()
     for node in cluster3.nodes:
-        node.create_channel(topic, "ch")
+        node.create(topic, "ch")
     cluster3.wait_topic(topic, [0, 1, 2])
     bodies = {n.index: [f"{n.index}-{k}-{'x' * (k % 200)}" for k in range(1000)] for n in cluster3.nodes}
     with Consumer(client, topic, lookupd=cluster3.lookup_http_addresses(), max_in_flight=300) as c:
@@ -108,20 +109,20 @@ def test_volume(client, cluster3):
 @with_clients(only=("pynsq", "nsqjs"))
 def test_pause_and_unpause(client, cluster3):
     node, topic = cluster3.node(2), unique()
-    node.create_channel(topic, "ch")
+    node.create(topic, "ch")
     with Consumer(client, topic, nsqd=[node.tcp], max_in_flight=2) as c:
         S.one_client(node, topic)
         node.pub(topic, "one")
         c.wait_bodies(["one"])
-        node.action("/channel/pause", topic=topic, channel="ch")
+        node.must("/channel/pause", topic=topic, channel="ch")
         time.sleep(0.2)
         node.mpub(topic, ["two", "three"])
         stays(lambda: c.bodies() == ["one"], 1)
-        assert node.channel_stats(topic, "ch")["depth"] == 2
-        node.action("/channel/unpause", topic=topic, channel="ch")
+        assert node.channel(topic, "ch")["depth"] == 2
+        node.must("/channel/unpause", topic=topic, channel="ch")
         c.wait_bodies(["two", "three"])
-        node.action("/topic/pause", topic=topic)
+        node.must("/topic/pause", topic=topic)
         node.pub(topic, "four")
         stays(lambda: len(c.messages) == 3, 0.7)
-        node.action("/topic/unpause", topic=topic)
+        node.must("/topic/unpause", topic=topic)
         c.wait_bodies(["four"])

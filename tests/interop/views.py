@@ -3,7 +3,7 @@
 import time
 from http.client import HTTPException
 
-from cluster import HOST, channel_set, lookup, node_list, producer_set, topic_set
+from cluster import channel_set, lookup, node_list, producer_set, topic_set
 
 
 def addresses(cluster, http_too=True):
@@ -12,12 +12,12 @@ def addresses(cluster, http_too=True):
     for n in cluster.alive_nodes():
         out.append((n, n.lookup_http))
         if http_too:
-            out.append((n, n.http))
+            out.append((n, n.web))
     return out
 
 
 def key(node):
-    return (HOST, node.tcp_port)
+    return node.tcp_address
 
 
 def nodes_view(address):
