@@ -5,50 +5,44 @@ on:
     - cron: "17 1 * * *"
   workflow_dispatch:
   workflow_call:
+    inputs:
+      only_fixed:
+        description: Leave out fresh seeds and benchmarks.
+        type: boolean
+        required: true
 
 permissions:
   contents: read
 
-env:
-  RUSTUP_TOOLCHAIN: 1.95.0
-
+# The time limits in .ci/nightly add up to 300 minutes at most for each line of these lists.
 jobs:
-  nightly:
+  # These check the same each time, so they decide a release.
+  fixed:
     strategy:
       fail-fast: false
       matrix:
-        # A job may take six hours at most. The seeds depend on the commit and the date.
         parts:
-          - platforms selftest fuzz
+          - platforms selftest report upgrade
           - long
           - mutants
-          - bench measurements upgrade
           - suites busy
           - power what_if verdicts engines
-          - chaos fleet homes long_jobs limits alarms
-          - hundred thousand report
+          - homes limits long_jobs alarms
+    uses: ./.github/workflows/nightly-parts.yml
+    with:
+      parts: ${{ matrix.parts }}
+
+  # The seeds depend on the date, and the benchmarks on the runner's neighbours. A failure only fails the night.
+  reports:
+    if: ${{ !inputs.only_fixed }}
+    strategy:
+      fail-fast: false
+      matrix:
+        parts:
+          - bench measurements fuzz
+          - chaos fleet
+          - hundred thousand
           - swarm
-    runs-on: ubuntu-24.04
-    timeout-minutes: 350
-    container:
-      image: golang:1.26-bookworm
-      options: --privileged --init
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          # The last release is built from its commit.
-          fetch-depth: 0
-          persist-credentials: false
-      # In a container the clone belongs to another user, which git refuses.
-      - run: git config --global safe.directory "$PWD"
-      - name: Install Rust and Python
-        run: .ci/run format && echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
-      - run: .ci/nightly --hours 5 --parts "${{ matrix.parts }}"
-      - uses: actions/upload-artifact@v4
-        if: ${{ failure() }}
-        with:
-          name: nightly-${{ strategy.job-index }}
-          path: |
-            target/nightly/report.md
-            target/nightly/nightly.log
-            target/nightly/cases
+    uses: ./.github/workflows/nightly-parts.yml
+    with:
+      parts: ${{ matrix.parts }}

@@ -24,30 +24,31 @@ jobs:
           - { name: upgrade, parts: upgrade }
     name: ${{ matrix.name }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    # `.ci/run` may take an hour, and nothing is cached here.
+    timeout-minutes: 120
     container:
       # Debian 12 with git and Go. `.ci/run` installs the rest.
-      image: golang:1.26-bookworm
-      # Tests make namespaces of their own, and some wait for orphans to end.
-      options: --privileged --init
+      image: golang:1.26.7-bookworm
+      # Tests make namespaces of their own, and some wait for orphans to end. Chromium needs more than Docker's 64 MB of
+      # shared memory, and clusters need more than 1,024 open files.
+      options: --privileged --init --shm-size 1g --ulimit nofile=65536
     env:
       NSQ_BIN_DIR: /opt/nsq
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6.1.0
         with:
           # The last release is built from its commit.
           fetch-depth: 0
           persist-credentials: false
-      # In a container the clone belongs to another user, which git refuses.
-      - run: git config --global safe.directory "$PWD"
+      - run: .ci/prepare-runner
       - run: tests/stock-nsq/install "$NSQ_BIN_DIR"
       - run: .ci/run ${{ matrix.parts }}
 
   macos:
     runs-on: macos-15
-    timeout-minutes: 60
+    timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6.1.0
         with:
           persist-credentials: false
       - run: rustup toolchain install --no-self-update --profile minimal "$RUSTUP_TOOLCHAIN"
