@@ -1,4 +1,6 @@
 # Keys that also exist in NSQ's chart have the same meaning here. values.schema.json refuses unknown keys.
+# To remove a stored key from a release, upgrade with `--reset-then-reuse-values --set KEY=null`.
+# Write counts, ports and seconds without a unit. The flags in extraArgs are not checked.
 
 image:
   repository: grapevine
@@ -27,7 +29,7 @@ tls:
   clientAuthPolicy: ""
 
 auth:
-  # A secret whose `auth.toml` lists the clients. Empty: all clients may do everything.
+  # A secret whose `auth.toml` lists the clients. It closes port 4160. Empty: all clients may do everything.
   # With `http`, two more of its keys each hold the secret of one of these clients: `commands` for commands that run in
   # the pods, with the role admin, and `metrics` for the ServiceMonitor, with the role read.
   existingSecret: ""
@@ -101,7 +103,8 @@ nsqd:
   tolerations: []
   affinity: {}
 
-# No pods, only a service for consumers: the nodes answer lookups.
+# No pods, only a service for consumers: the nodes answer lookups. It is headless, as in NSQ's chart, so DNS may list a
+# pod for 30 s after it is gone.
 nsqlookupd:
   # Empty: RELEASE-nsqlookupd.
   fullnameOverride: ""
