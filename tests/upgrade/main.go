@@ -101,7 +101,7 @@ func thereAndBack(last, present string, it setup) {
 	}
 	ordered.checkOneQueue()
 	for _, node := range nodes {
-		// Both programs write format 2. A new format needs the way back of docs/upgrading.md here.
+		// Both programs write format 2. A new format needs the way back of docs/operations.md here.
 		replace(node, last)
 	}
 
