@@ -14,7 +14,7 @@
 //!   Catalogue::publish -> LookupView                                 it answers /lookup
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +40,8 @@ pub(crate) struct Producers {
     seen: BTreeMap<ProducerId, (Moment, bool)>,
     /// The number of refused registrations, for each nsqd that has any.
     refused: BTreeMap<ProducerId, usize>,
+    /// Their registrations whose names the cluster has deleted.
+    deleted: BTreeSet<Key>,
     /// Silence after which one is hidden (`--inactive-producer-timeout`).
     inactive_after: Duration,
     /// The keys of this node.
@@ -56,6 +58,7 @@ impl Producers {
             next: 1,
             seen,
             refused: BTreeMap::new(),
+            deleted: BTreeSet::new(),
             inactive_after,
             keys,
             wire: ANNOUNCEMENTS_VERSION,
@@ -170,12 +173,18 @@ impl Registrar<'_> {
         Some(id)
     }
 
-    /// `UNREGISTER`: names stay, except ephemeral ones.
+    /// `UNREGISTER`: names stay, except ephemeral ones and those that the cluster has deleted.
     ///
     /// Source: nsqlookupd/lookup_protocol_v1.go:146-187 (nsq 3103474b).
     pub fn unregister(&mut self, producer: ProducerId, topic: &str, channel: Option<&str>) {
         for key in self.keys_of(producer, topic, channel) {
-            self.unregister_keeping_name(key);
+            // A deletion reaches such an nsqd last. If its name came back now, each node that gets
+            // the topic later would create the channel again.
+            if self.producers.deleted.remove(&key) {
+                self.write(key, None);
+            } else {
+                self.unregister_keeping_name(key);
+            }
         }
     }
 
@@ -198,6 +207,7 @@ impl Registrar<'_> {
             return;
         }
         self.producers.refused.remove(&producer);
+        self.producers.deleted.retain(|key| key.producer != producer);
         let keys = self.catalogue.own().keys_of_registered_nsqd(producer);
         for key in Vec::from_iter(keys.filter(|key| !key.topic.is_empty()).cloned()) {
             self.unregister_keeping_name(key);
@@ -244,6 +254,10 @@ impl Registrar<'_> {
         self.catalogue.drop_names(topic, channel, self.now.at);
         for key in self.keys_of(ProducerId::NAMES, topic, channel) {
             self.write(key, None);
+        }
+        for producer in Vec::from_iter(self.producers.seen.keys().copied()) {
+            let keys = self.keys_of(producer, topic, channel);
+            self.producers.deleted.extend(keys);
         }
     }
 

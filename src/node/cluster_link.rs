@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_gossip::{Handle, LookupView};
+use grapevine_net::task;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::Queue;
 use tracing::warn;
@@ -109,6 +110,16 @@ impl ClusterLink {
             Some(lookupds) => lookupds.channels(topic).await,
             None => BTreeSet::new(),
         }
+    }
+
+    /// Has the stock nsqlookupds forget the channels of a queue that the cluster deletes.
+    pub(crate) async fn delete_at_lookupds(&self, queue: &Queue) {
+        /// One that hangs must not hold the deletion up. Its request goes on.
+        const WAIT_MAX: Duration = Duration::from_secs(1);
+        let Some(lookupds) = self.lookupds.clone() else { return };
+        let (topic, channel) = (queue.topic().clone(), queue.channel().cloned());
+        let deleting = task::spawn(async move { lookupds.delete_channels(&topic, channel).await });
+        drop(tokio::time::timeout(WAIT_MAX, deleting).await);
     }
 
     /// Waits for the first answer of the cluster, and of the stock nsqlookupds if there are any.

@@ -144,6 +144,22 @@ fn what_a_lookup_port_has_deleted_is_announced_again_unless_the_nsqd_has_deleted
 }
 
 #[test]
+fn a_deleted_name_does_not_come_back_when_a_registered_nsqd_follows_the_deletion() {
+    let mut net = Net::default();
+    start(&mut net, VERSION);
+    let stock = write(&mut net, 0, |own| own.producer_connected(nsqd(1, "1.3.0")));
+    for channel in ["billing", "old"] {
+        write(&mut net, 0, |own| own.register(stock, "orders", Some(channel)));
+    }
+    write(&mut net, 0, |own| own.forget_name("orders", Some("old")));
+    assert_eq!(lookup(&net, 0, "orders").unwrap().1, ["billing", "old"], "it has messages still");
+    for channel in ["billing", "old"] {
+        write(&mut net, 0, |own| own.unregister(stock, "orders", Some(channel)));
+    }
+    assert_eq!(lookup(&net, 0, "orders"), Some((1, vec!["billing".to_owned()])));
+}
+
+#[test]
 fn a_deleted_name_is_hidden_in_the_state_of_a_dead_node() {
     let mut net = Net::default();
     start(&mut net, VERSION);

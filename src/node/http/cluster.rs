@@ -104,6 +104,7 @@ pub(super) async fn record(registry: &Arc<Registry>, queue: Queue, request: Requ
     if request == Request::Delete {
         let channel = queue.channel().map(ChannelName::as_str);
         registry.cluster().handle().delete_name(queue.topic(), channel);
+        registry.cluster().delete_at_lookupds(&queue).await;
     }
     let recorded = registry.with_settings(move |it| it.request(&queue, request)).await;
     answer_of(recorded, if is_pause { "TOO_MANY_PAUSES" } else { "TOO_MANY_SETTINGS" })?;

@@ -169,6 +169,46 @@ impl Lookupds {
         }
         channels
     }
+
+    /// Has the nsqlookupds forget a channel, or all channels of a topic. Otherwise the next nsqd
+    /// that gets the topic would create them again.
+    ///
+    /// The topic itself stays, because its deletion would hide the nsqds that only they know.
+    pub(crate) async fn delete_channels(&self, topic: &TopicName, channel: Option<ChannelName>) {
+        let channels = match channel {
+            Some(channel) => BTreeSet::from([channel]),
+            None => self.channels(topic).await,
+        };
+        let mut requests = Tasks::default();
+        for address in self.states.http_addresses() {
+            let (http, topic, channels) = (self.http.clone(), topic.clone(), channels.clone());
+            requests.spawn(async move {
+                for channel in channels {
+                    if let Err(reason) = delete(&http, &address, &topic, &channel).await {
+                        warn!(%topic, %channel, address, reason, "nsqlookupd keeps a deleted name");
+                        return;
+                    }
+                }
+            });
+        }
+        requests.join_all().await;
+    }
+}
+
+async fn delete(
+    http: &HttpClient,
+    address: &str,
+    topic: &str,
+    channel: &str,
+) -> Result<(), String> {
+    let [topic, channel] = [topic, channel].map(|it| utf8_percent_encode(it, NON_ALPHANUMERIC));
+    let url = format!("http://{address}/channel/delete?topic={topic}&channel={channel}");
+    let answer =
+        http.post(&url, &[], Default::default()).await.map_err(|error| error.to_string())?;
+    match answer.status {
+        200 | 404 => Ok(()),
+        status => Err(format!("status {status}")),
+    }
 }
 
 /// The data that this node sends with IDENTIFY, as nsqd does.
