@@ -5,6 +5,7 @@ pub(crate) mod gateway;
 mod gossip;
 mod listeners;
 pub(crate) mod nsqlookupd;
+mod port;
 pub mod preflight;
 mod settings;
 
@@ -40,7 +41,7 @@ use super::{forward, http, replication};
 use crate::background::{checkpointer, dead_letters, disk_watch};
 use crate::backup;
 use crate::cluster_link::ClusterLink;
-use crate::cluster_link::lookupd::Lookupds;
+use crate::cluster_link::lookupd::{Lookupds, host_port};
 use crate::cluster_settings::policy_file::PolicyFile;
 use crate::cluster_settings::{horizon, policies, share};
 use crate::crashes::Crashes;
@@ -87,7 +88,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
         tcp_port,
         http_port,
         https_port: port(&listeners.https),
-        lookup_http_port: port(&listeners.lookup_http),
+        lookup_http_port: listeners.lookup_http.as_ref().and_then(|it| it.listener()?.port()),
         http_auth: http_auth(&options, auth.as_deref()),
         tls_files: tls.files().clone(),
         ..Node::new(Arc::clone(&registry), Arc::clone(&options), &tls.peer)
@@ -263,11 +264,29 @@ fn serve_http(
         info!(address = listener.address(), "HTTPS: listening");
         tasks.spawn(http::serve(listener, Some(tls), Arc::clone(node), stopped.clone()));
     }
-    if let Some(listener) = listeners.lookup_http.take() {
-        info!(address = listener.address(), "lookup HTTP: listening");
-        let tls = tls.filter(|_| node.options.tls_required == TlsRequired::Yes);
-        tasks.spawn(http::serve_lookup(listener, node.lookup_server(), tls, stopped.clone()));
+    if let Some(url) = admin_url(node) {
+        info!(url, "web admin: listening");
     }
+    if let Some(port) = listeners.lookup_http.take() {
+        let tls = tls.filter(|_| node.options.tls_required == TlsRequired::Yes);
+        let (server, stopped) = (node.lookup_server(), stopped.clone());
+        tasks.spawn(async move {
+            if let Some(listener) = port.listening(stopped.clone()).await {
+                http::serve_lookup(listener, server, tls, stopped).await;
+            }
+        });
+    }
+}
+
+/// Where a browser finds the web admin.
+fn admin_url(node: &Node) -> Option<String> {
+    let plain = node.http_port.filter(|_| node.options.tls_required != TlsRequired::Yes);
+    let (scheme, port) = match plain {
+        Some(_) => ("http", node.options.advertised_http_port()),
+        None => ("https", node.https_port?),
+    };
+    let address = host_port(&node.options.broadcast_address, port.into());
+    Some(format!("{scheme}://{address}{PATH_OF_NODE}"))
 }
 
 /// Serves everything else, which ends the start. Clients that connected earlier have waited to be
@@ -305,10 +324,12 @@ fn serve(
         tls_files: node.tls_files.clone(),
     };
     listeners.gateway.serve(backend, session, stopped, tasks);
-    if let Some(listener) = listeners.lookup_tcp {
-        info!(address = listener.address(), "lookup TCP: listening");
-        tasks.spawn(tcp::serve(listener, node.lookup_server(), stopped.clone()));
-    }
+    let (port, server, stop) = (listeners.lookup_tcp, node.lookup_server(), stopped.clone());
+    tasks.spawn(async move {
+        if let Some(listener) = port.listening(stop.clone()).await {
+            tcp::serve(listener, server, stop).await;
+        }
+    });
     if !options.statsd_address.is_empty() {
         info!(address = options.statsd_address, "statsd: pushing");
         tasks.spawn(statsd::run(Arc::clone(node), stopped.clone()));

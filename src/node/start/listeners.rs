@@ -9,6 +9,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use grapevine_config::{Address, GivenFlags, Options, TlsRequired};
 use grapevine_gossip::agent::{DEFAULT_PORT, ask_for_port};
@@ -21,15 +22,25 @@ use crate::http::gateway::GatewayBackend;
 use crate::http::{self};
 use crate::listener::Listener;
 use crate::start::StartError;
+use crate::start::port::Port;
 use crate::tcp::session::SessionOptions;
+
+/// The flag of each lookup port, and its name in the log.
+const LOOKUP_HTTP: (&str, &str) = ("lookup-http-address", "lookup HTTP");
+const LOOKUP_TCP: (&str, &str) = ("lookup-tcp-address", "lookup TCP");
+
+/// A node takes the lookup ports when they have been free for so long. An nsqlookupd that only
+/// restarts would otherwise find them in use, and exit.
+const LOOKUP_PORT_FREE_MIN: Duration = Duration::from_secs(15);
 
 /// The sockets for clients and tools.
 pub(crate) struct Listeners {
     pub(crate) tcp: Option<Listener>,
     pub(crate) http: Option<Listener>,
     pub(crate) https: Option<Listener>,
-    pub(crate) lookup_http: Option<Listener>,
-    pub(crate) lookup_tcp: Option<Listener>,
+    /// `None` once it is served.
+    pub(crate) lookup_http: Option<Port>,
+    pub(crate) lookup_tcp: Port,
     pub(crate) gateway: GatewayListeners,
     /// Default addresses that could not be bound.
     pub(crate) conflicts: PortConflicts,
@@ -39,7 +50,8 @@ impl Listeners {
     /// Binds what the options want; HTTPS only with a certificate.
     pub(crate) async fn open(options: &Options, has_tls: bool) -> Result<Self, StartError> {
         let https = if has_tls { &options.https_address } else { &Address::Off };
-        let mut conflicts = PortConflicts::new("/lookup is answered on the HTTP port");
+        let mut conflicts =
+            PortConflicts::new("this node takes the lookup ports when they are free");
         let given = &options.basics.given;
         let tcp = bind("tcp-address", &options.tcp_address).await?;
         let http = bind("http-address", &options.http_address).await?;
@@ -48,11 +60,11 @@ impl Listeners {
             tcp,
             http,
             https: bind("https-address", &conflicts.placed(given, "https-address", https)).await?,
-            lookup_http: conflicts
-                .bind(given, "lookup-http-address", &options.lookup_http_address)
-                .await?,
+            lookup_http: Some(
+                conflicts.lookup_port(given, LOOKUP_HTTP, &options.lookup_http_address).await?,
+            ),
             lookup_tcp: conflicts
-                .bind(given, "lookup-tcp-address", &options.lookup_tcp_address)
+                .lookup_port(given, LOOKUP_TCP, &options.lookup_tcp_address)
                 .await?,
             gateway: GatewayListeners::open_at_node(options).await?,
             conflicts,
@@ -193,6 +205,18 @@ impl PortConflicts {
         }
     }
 
+    /// As [`bind`](Self::bind), for a port that a node takes later if it is in use.
+    async fn lookup_port(
+        &mut self,
+        given: &GivenFlags,
+        (flag, name): (&'static str, &'static str),
+        address: &Address,
+    ) -> Result<Port, StartError> {
+        let listener = self.bind(given, flag, address).await?;
+        let port = Port::new(name, self.placed(given, flag, address), listener);
+        Ok(port.after_free_for(LOOKUP_PORT_FREE_MIN))
+    }
+
     /// Records that gossip uses `port`, because `address` could not be bound for `reason`.
     pub(crate) fn gossip_moved(&mut self, address: SocketAddr, reason: io::ErrorKind, port: u16) {
         self.reason.get_or_insert(reason);
@@ -258,12 +282,13 @@ mod tests {
         let taken = other.local_addr().unwrap().to_string();
         let values = [("lookup-http-address", &*taken), ("lookup-tcp-address", &*taken)];
         let listeners = Listeners::open(&options(&values, &[]), false).await.unwrap();
-        assert!(listeners.lookup_http.is_none() && listeners.lookup_tcp.is_none());
+        assert!(listeners.lookup_http.unwrap().listener().is_none());
+        assert!(listeners.lookup_tcp.listener().is_none());
         assert_eq!(
             listeners.conflicts.line(false).unwrap(),
             format!(
                 "address in use: -lookup-http-address={taken}, -lookup-tcp-address={taken}; \
-                 /lookup is answered on the HTTP port"
+                 this node takes the lookup ports when they are free"
             )
         );
         for flag in ["lookup-http-address", "lookup-tcp-address"] {
@@ -278,7 +303,8 @@ mod tests {
         let mut values = flags.map(|flag| (flag, "0.0.0.0:0")).to_vec();
         let on_loopback = async |values: &[(&str, &str)], given: &[&str]| {
             let open = Listeners::open(&options(values, given), true).await.unwrap();
-            let others = [open.https, open.lookup_http, open.lookup_tcp];
+            let lookup_http = open.lookup_http.unwrap();
+            let others = [open.https.as_ref(), lookup_http.listener(), open.lookup_tcp.listener()];
             others.map(|listener| listener.unwrap().address().starts_with("127.0.0.1:"))
         };
         assert_eq!(on_loopback(&values, &[]).await, [true, true, true]);

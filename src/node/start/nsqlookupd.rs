@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use grapevine_auth::AuthFile;
 use grapevine_auth::http_auth::HttpAuth;
-use grapevine_config::{Address, LookupdOptions};
+use grapevine_config::LookupdOptions;
 use grapevine_gossip::{Handle, Producer};
 use grapevine_net::task::{self, Tasks};
 use grapevine_process::systemd;
 use grapevine_protocol::VERSION;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::gossip::Membership;
@@ -22,6 +22,7 @@ use crate::listener::Listener;
 use crate::lookup::unreachable::Unreachable;
 use crate::lookup::{LookupServer, tcp};
 use crate::start::listeners::PortConflicts;
+use crate::start::port::Port;
 use crate::start::{CLOSE_TIME_MAX, StartError, Stopping};
 use crate::startup::Startup;
 
@@ -30,9 +31,6 @@ const FIRST_SYNC_MAX: Duration = Duration::from_secs(1);
 
 /// How long an nsqlookupd is not ready while no seed answers: the default of `-init-grace`.
 const INIT_GRACE: Duration = Duration::from_secs(5);
-
-/// Time between two attempts to bind a port that is in use.
-const PORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs an nsqlookupd until SIGTERM or SIGINT.
 ///
@@ -76,7 +74,7 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let (stop, stopped) = watch::channel(false);
     let mut serving = Tasks::default();
     serving.spawn({
-        let port = Port { name: "HTTP", address: options.http_address.clone(), listener: http };
+        let port = Port::new("HTTP", options.http_address.clone(), http);
         let server = server.clone();
         let stopped = stopped.clone();
         async move {
@@ -86,7 +84,7 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
         }
     });
     serving.spawn({
-        let port = Port { name: "TCP", address: options.tcp_address.clone(), listener: tcp };
+        let port = Port::new("TCP", options.tcp_address.clone(), tcp);
         let server = server.clone();
         async move {
             if let Some(listener) = port.listening(stopped.clone()).await {
@@ -132,63 +130,4 @@ async fn learn(gossip: Handle, startup: Arc<Startup>) {
     }
     startup.finish();
     systemd::notify_ready();
-}
-
-/// One of the two ports of an nsqlookupd.
-struct Port {
-    name: &'static str,
-    address: Address,
-    /// `None`: the port is off, or another program uses it.
-    listener: Option<Listener>,
-}
-
-impl Port {
-    /// The listener, when the port is free. `None`: the port is off, or `stop` came first.
-    async fn listening(self, mut stop: watch::Receiver<bool>) -> Option<Listener> {
-        let listener = match self.listener {
-            Some(listener) => listener,
-            None if self.address.is_off() => return None,
-            None => tokio::select! {
-                listener = when_free(&self.address) => listener,
-                _ = stop.wait_for(|stop| *stop) => return None,
-            },
-        };
-        info!(address = listener.address(), "{}: listening", self.name);
-        Some(listener)
-    }
-}
-
-/// Waits until the port is free. Usually a node of this machine uses it. When that node stops, its
-/// clients still find a server at the port.
-async fn when_free(address: &Address) -> Listener {
-    loop {
-        sleep(PORT_INTERVAL).await;
-        if let Ok(Some(listener)) = Listener::bind(address).await {
-            return listener;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::net::TcpListener;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_port_that_another_program_has_is_taken_over_once_it_is_free() {
-        let other = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = Address::Tcp(other.local_addr().unwrap().to_string());
-        let port = || Port { name: "HTTP", address: address.clone(), listener: None };
-        let (stop, stopped) = watch::channel(false);
-        let mut listening = Box::pin(port().listening(stopped.clone()));
-        assert!(timeout(PORT_INTERVAL / 20, &mut listening).await.is_err(), "it waits");
-        drop(other);
-        let listener = listening.await.unwrap();
-        assert_eq!(listener.port(), address.port());
-
-        let waiting = port().listening(stopped);
-        stop.send_replace(true);
-        assert!(waiting.await.is_none(), "the end is not waited for in vain");
-    }
 }
