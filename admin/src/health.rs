@@ -11,6 +11,7 @@ mod backlog;
 mod balance;
 mod causes;
 mod channels;
+mod consumers;
 mod denial;
 mod homes;
 mod kind;
@@ -94,6 +95,9 @@ pub struct Trouble {
     /// Whether its nodes have vanished together, and may be running beyond a network partition.
     #[serde(skip)]
     pub may_be_partition: bool,
+    /// Whether its queue may have consumers at other nodes, so that nobody should delete it.
+    #[serde(skip)]
+    pub may_be_consumed: bool,
 }
 
 impl Trouble {
@@ -116,6 +120,7 @@ impl Trouble {
             caused_by: None,
             details: Vec::new(),
             may_be_partition: false,
+            may_be_consumed: false,
         }
     }
 

@@ -1,4 +1,4 @@
-//! What helps against each kind of trouble. `docs/troubleshooting.md` says it at more length.
+//! What helps against each kind of trouble. `docs/troubleshooting.md` lists the kinds.
 
 use super::{Kind, NodeHealth, NodeState, Trouble};
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::is_ephemeral;
 
+use super::consumers::Consumers;
 use super::{Kind, Queue, SurveyedNode, Trouble};
 use crate::words::{Clock, count, counted, counted_are, lasted, listed, rate};
 
@@ -35,7 +36,7 @@ const THROTTLED_TIME_MAX: u64 = 3_600;
 const DEAD_IN_A_ROW_MIN: u64 = 5;
 
 /// Most nodes that a sentence names.
-const NODES_MAX: usize = 3;
+pub(super) const NODES_MAX: usize = 3;
 
 /// Most blocked keys of a channel that are named.
 const BLOCKING_MAX: usize = 10;
@@ -148,10 +149,16 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
     let mut found: BTreeMap<_, (Queue, Vec<String>)> = BTreeMap::new();
     let reports = heard.iter().filter_map(SurveyedNode::report);
     let long_jobs = BTreeSet::from_iter(reports.flat_map(|it| &it.long_jobs));
+    let consumers = Consumers::of(heard);
     for node in heard {
         for queue in node.report().into_iter().flat_map(|report| &report.queues) {
-            // A consumer that is busy at another node may have no credit left for this one.
-            let is_excused = |kind| kind == Kind::NotAsking && long_jobs.contains(&queue.name());
+            let is_excused = |kind| match kind {
+                // A consumer that is busy at another node may have no credit left for this one.
+                Kind::NotAsking => long_jobs.contains(&queue.name()),
+                // A stock nsqd is no member, and does not say how long its messages have waited.
+                Kind::NoConsumer => !node.id.is_empty() && consumers.are_about_to_find(queue),
+                _ => false,
+            };
             for kind in queue.troubles().filter(|kind| !is_excused(*kind)) {
                 let (sum, nodes) = found.entry((&queue.topic, &queue.channel, kind)).or_default();
                 sum.add(queue);
@@ -175,7 +182,6 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
             }
         }
     }
-    let consumers = Consumers::of(heard);
     let troubles = found.into_iter().map(|((topic, channel, kind), (sum, mut nodes))| {
         let sum = Queue { topic: topic.clone(), channel: channel.clone(), ..sum };
         nodes.sort_unstable();
@@ -187,10 +193,15 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
         let blocking = sum.blocking.first().map(|it| &it.id);
         let message_id = blocking.or(sum.failing.as_ref().map(|it| &it.id));
         let message_id = message_id.cloned().unwrap_or_default();
-        let advice = advice(kind, &sum, &message_id);
+        let is_deserted = matches!(kind, Kind::NoConsumer | Kind::NoChannel);
+        let may_be_consumed = is_deserted && consumers.may_read(&sum);
+        let advice = match may_be_consumed {
+            true => consumers.advice(&sum),
+            false => advice(kind, &sum, &message_id),
+        };
         let Queue { topic, channel, .. } = sum;
         let trouble = Trouble::of_nodes(kind, nodes, text);
-        Trouble { topic, channel, messages, advice, message_id, ..trouble }
+        Trouble { topic, channel, messages, advice, message_id, may_be_consumed, ..trouble }
     });
     troubles.collect()
 }
@@ -204,38 +215,6 @@ fn advice(kind: Kind, sum: &Queue, message_id: &str) -> String {
     }
     // The name comes last, since it may have the other word in it.
     kind.advice().replace("ID", message_id).replace("QUEUE", &name)
-}
-
-/// Where consumers are connected, and where they could look for all nodes.
-struct Consumers<'a> {
-    /// The nodes with consumers, by `topic/channel`.
-    nodes: BTreeMap<&'a str, BTreeSet<&'a String>>,
-    gateway: Option<&'a String>,
-}
-
-impl<'a> Consumers<'a> {
-    fn of(heard: &'a [SurveyedNode]) -> Self {
-        let reported = heard.iter().filter_map(|one| Some((&one.row.address, one.report()?)));
-        let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
-        for (address, report) in reported.clone() {
-            for name in &report.consumed {
-                nodes.entry(name.as_str()).or_default().insert(address);
-            }
-        }
-        let gateways = reported.map(|(_, report)| &report.gateway).filter(|it| !it.is_empty());
-        Self { nodes, gateway: gateways.min() }
-    }
-
-    /// What is added about a channel without consumers, if it has some at other nodes. Stock
-    /// clients look for new nodes once a minute, and a gateway follows them at once.
-    fn elsewhere(&self, name: &str) -> Option<String> {
-        let only = listed(self.nodes.get(name)?.iter().copied(), NODES_MAX);
-        let remedy = match self.gateway {
-            Some(gateway) => format!("Give them the gateway {gateway} as their lookup address"),
-            None => "Start the nodes with -gateway, and let consumers use that for lookups".into(),
-        };
-        Some(format!(" Its consumers are connected only to {only}. {remedy}."))
-    }
 }
 
 /// The sentences about a channel that waits for `max_rate` or `max_in_flight`.

@@ -356,6 +356,9 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Report {
+    /// Most names in [`consumed`](Self::consumed).
+    pub const CONSUMED_MAX: usize = 1_000;
+
     /// Removes the text of blocked keys, which is the only part of a message that a report has.
     pub fn hide_keys(&mut self) {
         for blocking in
@@ -397,9 +400,16 @@ impl Report {
             troubles: Vec::from_iter(storage.map(|text| OwnTrouble { kind: Kind::Storage, text })),
             backlog: Backlog { unfinished, only_here: unfinished },
             found: queues.len(),
+            consumed: Self::consumed_among(&queues),
             queues,
             ..Self::default()
         }
+    }
+
+    /// The names for [`consumed`](Self::consumed).
+    pub fn consumed_among(queues: &[Queue]) -> Vec<String> {
+        let consumed = queues.iter().filter(|queue| queue.consumers > 0);
+        consumed.take(Self::CONSUMED_MAX).map(Queue::name).collect()
     }
 
     pub(super) fn says(&self, kind: Kind) -> bool {

@@ -129,6 +129,25 @@ fn consumers_at_other_nodes_do_not_hide_a_node_without_any() {
 }
 
 #[test]
+fn a_channel_with_consumers_waits_for_their_next_poll_and_is_never_to_be_deleted() {
+    let consumed = node("a", Report { consumed: vec!["t/c".to_owned()], ..Report::default() });
+    let deserted = |lag| with("b", Queue { consumers: 0, lag, ..late() });
+    assert!(health(&[consumed.clone(), deserted(70)]).is_well);
+
+    let without_channel = with("b", Queue { channel: String::new(), consumers: 0, ..late() });
+    for heard in [
+        [consumed.clone(), deserted(100)],
+        [consumed, without_channel],
+        [silent("a", true), deserted(100)],
+    ] {
+        let troubles = health(&heard).troubles;
+        let trouble = troubles.iter().find(|it| it.topic == "t").expect("it is a trouble");
+        assert!(trouble.may_be_consumed && !trouble.advice.contains("delete"), "{trouble:?}");
+    }
+    assert!(health(&[deserted(9)]).troubles[0].advice.contains("grapevine delete t/c"));
+}
+
+#[test]
 fn a_consumer_need_not_be_ready_while_it_is_at_a_long_job_of_another_node() {
     let waits = with("a", Queue { in_flight: 0, standstill: 50, ..late() });
     let busy = |name: &str| node("b", Report { long_jobs: vec![name.into()], ..Report::default() });

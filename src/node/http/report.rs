@@ -88,8 +88,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
     let now = node.registry.clock().now();
     let topics = registry.all_topics();
     let mut queues = queues_of(node, &topics, now);
-    let consumed = queues.iter().filter(|queue| queue.consumers > 0).take(NAMES_MAX);
-    let consumed = consumed.map(Queue::name).collect();
+    let consumed = Report::consumed_among(&queues);
     let oldest_due = oldest_due(&queues);
     let down = down(registry, now.wall);
     let found = selection.apply(&mut queues);

@@ -48,7 +48,6 @@ fn a_node_without_a_consumer_is_named() {
     let cluster = Cluster::of(2);
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
     assert_eq!(first.get("/health/cluster").json()["well"], true);
-    let _consumer = first.consumer("t", "c", 1);
     second.create_channel("t", "c");
     second.post_ok("/mpub?topic=t", b"1\n2\n3");
     named(first, "no_consumer", &[&format!("t/c: 3 messages are waiting on {}, ", second.http())]);
