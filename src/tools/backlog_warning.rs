@@ -1,4 +1,4 @@
-//! The warning of `nsq_tail` and `grapevine sub` before their channel takes a backlog.
+//! What `nsq_tail` and `grapevine sub` do before their channel would take a backlog.
 //!
 //! A topic keeps its messages for its first channel. If that is the ephemeral channel of a tail,
 //! they are gone with it.
@@ -50,11 +50,9 @@ pub(super) async fn warn_of_backlogs(
     subscriptions: &[Subscription],
     client: &ClientFlags,
 ) {
-    let servers = client.servers(ANSWER_TIME_MAX, ANSWER_TIME_MAX);
     let mut searches = Tasks::default();
     for subscription in subscriptions.iter().cloned() {
-        let named = Vec::from_iter(lookups(&subscription).map(|(host, _)| host));
-        let servers = servers.clone().among_members_of(move || named.clone());
+        let servers = servers_of(&subscription, client);
         searches.spawn(async move { (backlog_of(&subscription, &servers).await, subscription) });
     }
     let mut loses_messages = false;
@@ -69,6 +67,29 @@ pub(super) async fn warn_of_backlogs(
         warn!("press Ctrl-C within {TIME_TO_STOP:?} to keep the messages");
         tokio::time::sleep(TIME_TO_STOP).await;
     }
+}
+
+/// Fails if a subscription that only watches its topic might take a backlog.
+pub(super) async fn refuse_backlog(
+    subscription: &Subscription,
+    client: &ClientFlags,
+) -> Result<(), String> {
+    let topic = &subscription.topic;
+    let found = match backlog_of(subscription, &servers_of(subscription, client)).await {
+        Backlog::Nothing => return Ok(()),
+        Backlog::Messages(count) => format!("has a backlog of {}", counted(count, "message")),
+        Backlog::Unknown => "may have a backlog".to_owned(),
+    };
+    Err(format!(
+        "topic {topic} {found} for its first channel, and watching the topic would drop that; \
+         `grapevine peek {topic}` shows the messages, and `grapevine sub {topic}/CHANNEL` consumes \
+         them"
+    ))
+}
+
+fn servers_of(subscription: &Subscription, client: &ClientFlags) -> Servers {
+    let named = Vec::from_iter(lookups(subscription).map(|(host, _)| host));
+    client.servers(ANSWER_TIME_MAX, ANSWER_TIME_MAX).among_members_of(move || named.clone())
 }
 
 fn warning(tool: &str, subscription: &Subscription, backlog: Backlog) -> Option<String> {

@@ -22,6 +22,7 @@ use self::fetch::{Fetched, Output, PIECE_TIME_MAX, fetch};
 use super::any_node::{AnyNode, reaching};
 use super::command_line::{Started, json_line, positive, run};
 use super::members::find;
+use super::outsiders::Outsiders;
 use super::table::table;
 use super::view::note_missing;
 
@@ -79,6 +80,8 @@ pub fn main(mut flags: BackupFlags, names: &[String]) -> Started {
         let mut failures = Vec::new();
         if names.is_empty() {
             view.name_those_that_left().await;
+            let outsiders = Outsiders::of(&view).await;
+            failures.extend(outsiders.and_then(|it| it.check_none("this leaves out")).err());
             let missing = view.missing().await;
             note_missing("other nodes have all messages of", &missing.only(|it| it.is_rebuilt()));
             for node in missing.nodes().iter().filter(|it| !it.is_rebuilt()) {

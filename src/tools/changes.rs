@@ -17,6 +17,7 @@ use grapevine_remote::servers::joined;
 
 use super::any_node::{hosts_of, in_one_line};
 use super::command_line::{Started, run};
+use super::outsiders;
 use super::plan::{ChangeFlags, Wording};
 use super::queue::Queue;
 use super::view::{View, note_missing};
@@ -120,7 +121,10 @@ impl Change<'_> {
             if view.members().is_empty() { hosts.clone() } else { nodes_up(view.members()) };
         let coordinators = [vec![asked], others].concat();
         let members = view.members().to_vec();
-        let targets = Targets { hosts, coordinators, members, ..Targets::default() };
+        // An nsqlookupd of NSQ would keep a deleted name, and new nodes would create it again.
+        let lookups =
+            if view.is_of_stock_server() { flags.node.addresses().to_vec() } else { Vec::new() };
+        let targets = Targets { hosts, coordinators, lookups, members };
         let request = queue.request(self.operation).to(self.place.as_ref());
         let report = if flags.dry_run {
             let channel = queue.channel.as_deref();
@@ -221,7 +225,8 @@ pub(crate) fn conclude(report: &ChangeReport) -> Result<(), String> {
     if !report.later.is_empty() {
         terminal::err(&format!("Note: {}\n", with_names(&joined(&report.later))));
     }
-    let errors = [&report.failed[..], &report.left_out[..]].concat();
+    let errors = report.failed.iter().chain(&report.left_out).cloned();
+    let errors = Vec::from_iter(errors.map(outsiders::explained));
     if errors.is_empty() { Ok(()) } else { Err(in_one_line(&errors)) }
 }
 

@@ -314,6 +314,14 @@ pub(super) fn block_on(work: impl Future<Output = ExitCode>) -> ExitCode {
     code
 }
 
+/// The result of two steps, with the errors of both in one line.
+pub(super) fn both(first: Result<(), String>, second: Result<(), String>) -> Result<(), String> {
+    match (first, second) {
+        (Err(first), Err(second)) => Err(format!("{first}; {second}")),
+        (first, second) => first.and(second),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

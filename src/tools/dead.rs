@@ -11,7 +11,8 @@ use grapevine_remote::fan_out::{Replies, Timeout};
 use grapevine_remote::servers::{Unanswered, escaped, query_of};
 use grapevine_remote::step::Step;
 
-use super::command_line::Started;
+use super::command_line::{Started, both};
+use super::outsiders::Outsiders;
 use super::peek::{OfNode, has_messages, search, show, single_value, start_of, time};
 use super::plan::{ChangeFlags, Wording, verb};
 use super::queue::Queue;
@@ -93,16 +94,15 @@ pub fn main(flags: DeadFlags, words: &[String]) -> Started {
         change_flags.say(UNKNOWN_REASON);
     }
     let filter = query_of(&[("id", &ids.join(",")), ("reason", &reason), ("contains", &contains)]);
-    Ok(match verb {
-        Verb::Make => {
-            queue.run("dead", &change_flags.node, make(&change_flags, &queue, &ids[0], &reason))
+    Ok(queue.run("dead", &change_flags.node, async {
+        if verb == Verb::Make {
+            return make(&change_flags, &queue, &ids[0], &reason).await;
         }
-        _ => queue.run(
-            "dead",
-            &change_flags.node,
-            handle(&change_flags, &queue, verb, &filter, &ids),
-        ),
-    })
+        // A stock nsqd has no dead letters.
+        let outsiders = Outsiders::of(&change_flags.node.view().await?).await?.of_grapevine();
+        let is_covered = outsiders.with_topic(&queue.topic).check_none("this leaves out");
+        both(handle(&change_flags, &queue, verb, &filter, &ids).await, is_covered)
+    }))
 }
 
 fn is_known_reason(name: &str) -> bool {

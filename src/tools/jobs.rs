@@ -12,7 +12,8 @@ use grapevine_remote::jobs::{JobsDocument, JobsRequest, JobsResult};
 use grapevine_remote::servers::query_of;
 
 use super::any_node::in_one_line;
-use super::command_line::{Started, json_line};
+use super::command_line::{Started, both, json_line};
+use super::outsiders::Outsiders;
 use super::peek::{single_value, with_progress};
 use super::plan::ChangeFlags;
 use super::queue::Queue;
@@ -68,7 +69,11 @@ fn start(action: JobAction, flags: JobFlags, words: &[String]) -> Started {
     let filter = query_of(&[("id", &ids.join(",")), ("contains", &contains.unwrap_or_default())]);
     let query = format!("{}&{filter}", queue.query());
     let command = Command { action, flags, ids };
-    Ok(queue.run(action.name(), &command.flags.node, command.run(&query)))
+    Ok(queue.run(action.name(), &command.flags.node, async {
+        let outsiders = Outsiders::of(&command.flags.node.view().await?).await?;
+        let is_covered = outsiders.with_topic(&queue.topic).check_none("this leaves out");
+        both(command.run(&query).await, is_covered)
+    }))
 }
 
 struct Command {

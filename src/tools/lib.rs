@@ -24,6 +24,7 @@ pub mod nsq_tail;
 pub mod nsq_to_file;
 pub mod nsq_to_http;
 pub mod nsq_to_nsq;
+mod outsiders;
 pub mod peek;
 pub mod plan;
 pub mod policy;

@@ -19,9 +19,10 @@ use serde::Deserialize;
 use self::forget::{Target, forget};
 use super::any_node::Progress;
 use super::command_line::{Started, json_line, run};
+use super::outsiders::Outsiders;
 use super::plan::{ChangeFlags, Wording, verb};
 use super::table::table;
-use super::view::note_missing;
+use super::view::{note, note_missing};
 
 /// What the refusal `DISK_HANGS` means.
 const DISK_HANGS: &str = "its disk hangs; end the drain when the disk answers again";
@@ -121,7 +122,15 @@ pub fn members(flags: MembersFlags, words: &[String]) -> Started {
         if let Some(target) = forgotten {
             return forget(&change_flags, view.servers(), &members, target).await;
         }
-        terminal::out(&if change_flags.node.json { json_line(&members) } else { text(members) });
+        let outsiders = Outsiders::of(&view).await?;
+        if change_flags.node.json {
+            terminal::out(&json_line(&members));
+            if let Err(sentence) = outsiders.check_none("this list leaves out") {
+                note(&sentence);
+            }
+        } else {
+            terminal::out(&text(members, &outsiders));
+        }
         let missing = view.missing().await;
         let cut_off = missing.only(|it| it.cause() == Cause::CutOff);
         note_missing(&format!("{} does not reach", view.asked()), &cut_off);
@@ -132,7 +141,7 @@ pub fn members(flags: MembersFlags, words: &[String]) -> Started {
     }))
 }
 
-fn text(mut members: Vec<Member>) -> String {
+fn text(mut members: Vec<Member>, outsiders: &Outsiders) -> String {
     members.sort_by_key(Member::name);
     let mut rows = vec![["node", "state", "id", "gossip", "version"].map(str::to_owned).to_vec()];
     rows.extend(members.into_iter().map(|it| {
@@ -140,6 +149,10 @@ fn text(mut members: Vec<Member>) -> String {
         let state = if is_draining { "draining" } else { &it.state };
         vec![it.name(), state.to_owned(), it.node, it.gossip_address, it.producer.version]
     }));
+    for nsqd in outsiders.nsqds().iter().map(|it| &it.producer) {
+        let cells = [&nsqd.http_address(), "registered", "-", "-", &nsqd.version];
+        rows.push(cells.map(str::to_owned).to_vec());
+    }
     table(&rows, |_| false)
 }
 

@@ -18,6 +18,7 @@ use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Started, json_line};
+use super::outsiders;
 use super::queue::Queue;
 use super::table::{BODY, table};
 
@@ -134,6 +135,7 @@ pub(super) fn show<T: Serialize>(
     text: fn(&[OfNode<T>]) -> String,
 ) -> Result<(), String> {
     let (found, refused) = split(replies);
+    let refused = Vec::from_iter(refused.into_iter().map(outsiders::explained));
     let shown = Vec::from_iter(found.into_iter().map(|(node, found)| OfNode { node, found }));
     if !shown.is_empty() {
         terminal::out(&if is_json { json_line(&shown) } else { text(&shown) });

@@ -21,6 +21,7 @@ use http::Method;
 
 use super::any_node::in_one_line;
 use super::command_line::{Started, json_line, no_more, run};
+use super::outsiders::Outsiders;
 use super::plan::{ChangeFlags, verb};
 use super::policy_matches::matches;
 use super::view::note_missing;
@@ -91,7 +92,12 @@ pub fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
                 terminal::err(&format!("{node}\n"));
             }
         }
-        Ok(())
+        match verb {
+            Verb::Set | Verb::Edit => {
+                Outsiders::of(&view).await?.check_none("the policies do not apply to")
+            }
+            Verb::Get | Verb::Remove => Ok(()),
+        }
     }))
 }
 

@@ -14,7 +14,7 @@ use grapevine_process::{logging, terminal};
 use grapevine_protocol::documents::{LookupDocument, NodeProducer, NodesDocument, Producer};
 
 use super::any_node::{AnyNode, in_one_line};
-use super::backlog_warning::warn_of_backlogs;
+use super::backlog_warning::{refuse_backlog, warn_of_backlogs};
 use super::command_line::{Started, block_on, client_option, ended, stopped, user_agent};
 use super::printer::{Format, Printing, temporary_channel};
 use super::queue::Queue;
@@ -82,7 +82,11 @@ pub fn main(flags: SubFlags, words: &[String]) -> Started {
             lookups,
             options,
         }];
-        if subscriptions[0].channel.is_ephemeral() {
+        if queue.channel.is_none() && !queue.topic.is_ephemeral() {
+            if let Err(why) = refuse_backlog(&subscriptions[0], &node.client).await {
+                return ended("sub", Err(why));
+            }
+        } else if subscriptions[0].channel.is_ephemeral() {
             warn_of_backlogs("grapevine sub", &subscriptions, &node.client).await;
         }
         printing.run(subscriptions, stopped()).await.err().unwrap_or(ExitCode::SUCCESS)

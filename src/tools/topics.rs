@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Started, json_line, no_more, run};
+use super::outsiders::Outsiders;
 use super::table::table;
 use super::view::note_missing;
 
@@ -112,8 +113,8 @@ pub fn main(mut node: AnyNode, words: &[String]) -> Started {
         for topic in known.map_err(|refused| in_one_line(&refused))?.1.topics {
             rows.of(&topic, None);
         }
-        let (answers, refused) =
-            split(servers.get_all(&nodes_up(view.members()), STATS, Timeout::Full).await);
+        let nodes = [nodes_up(view.members()), Outsiders::of(&view).await?.addresses()].concat();
+        let (answers, refused) = split(servers.get_all(&nodes, STATS, Timeout::Full).await);
         for (_, stats) in &answers {
             rows.add(stats);
         }

@@ -50,6 +50,8 @@ pub(super) struct View {
     asked: String,
     servers: Servers,
     document: MembersDocument,
+    /// Whether the server lacks the route `/members`.
+    is_of_stock_server: bool,
     /// To find these, all nodes are asked, for which a pause must not wait.
     missing: OnceCell<MissingNodes>,
 }
@@ -65,7 +67,7 @@ impl View {
         let (asked, answer) = node.ask_no_gateway::<MembersAnswer>(&servers, "/members").await?;
         let document = answer.adopt_names();
         let servers = reaching(servers, &asked, &document);
-        Ok(Self { asked, servers, document, missing: OnceCell::new() })
+        Ok(Self { asked, servers, document, is_of_stock_server: false, missing: OnceCell::new() })
     }
 
     /// The same for a command that also works without members. An nsqlookupd of NSQ knows none, and
@@ -80,15 +82,21 @@ impl View {
             Err(refused) => refused,
         };
         let first = refused.iter().find(|it| it.is_refusal());
-        let asked = first.ok_or_else(|| in_one_line(&refused))?.address.clone();
+        let first = first.ok_or_else(|| in_one_line(&refused))?;
+        let (asked, is_of_stock_server) = (first.address.clone(), first.status == Some(404));
         let servers = node.servers();
         refuse_gateway(&servers, &asked).await.map_err(|error| error.to_string())?;
-        Ok(Self { asked, servers, document: MembersDocument::default(), missing: OnceCell::new() })
+        let document = MembersDocument::default();
+        Ok(Self { asked, servers, document, is_of_stock_server, missing: OnceCell::new() })
     }
 
     /// The address that has answered.
     pub(super) fn asked(&self) -> &str {
         &self.asked
+    }
+
+    pub(super) const fn is_of_stock_server(&self) -> bool {
+        self.is_of_stock_server
     }
 
     /// The way to the members.

@@ -65,6 +65,10 @@ pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> E
     answer.say_written();
     let outages = Vec::from_iter(played.iter().map(|it| json_of(it, &to_survive)));
     answer.json(json!({"cluster": overview, "outages": outages, "advice": advice, "notes": notes}));
+    if let Some(sentence) = &cluster.left_out {
+        answer.say(&format!("\n{}", wrapped("FAIL ", sentence)));
+        return Ok(Verdict::Violation);
+    }
     Ok(verdict(&played, &rehearsals[0].plan.names, &to_survive, answer))
 }
 

@@ -36,6 +36,8 @@ pub struct Cluster {
     pub settings: Settings,
     /// What was assumed or left out, one sentence each.
     pub notes: Vec<String>,
+    /// Names the nodes with messages that cannot be simulated, if there are any.
+    pub left_out: Option<String>,
 }
 
 /// One node.

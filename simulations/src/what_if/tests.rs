@@ -28,6 +28,7 @@ fn cluster(replicas: usize, durability: Durability) -> Cluster {
             mem_queue_size: 10_000,
         },
         notes: Vec::new(),
+        left_out: None,
     }
 }
 

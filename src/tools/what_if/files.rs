@@ -51,6 +51,7 @@ pub(super) fn read(args: &ClusterArgs) -> Result<Found, String> {
             .map_err(|why| format!("policy_file: {why}; --policy-file names another file"))
     });
     Ok(Found {
+        left_out: None,
         nodes: nodes.collect(),
         topics: BTreeMap::new(),
         policies: policies.transpose()?.unwrap_or_default(),

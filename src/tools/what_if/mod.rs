@@ -51,6 +51,7 @@ struct Found {
     topics: BTreeMap<String, FoundTopic>,
     policies: String,
     notes: Vec<String>,
+    left_out: Option<String>,
 }
 
 struct FoundNode {
@@ -218,6 +219,7 @@ impl Found {
             policies: self.policies,
             settings,
             notes: self.notes,
+            left_out: self.left_out,
         }
     }
 

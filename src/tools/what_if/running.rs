@@ -23,6 +23,7 @@ use super::settings;
 use super::{Found, FoundNode, FoundTopic, NAMES_SHOWN_MAX, configured_replicas, host_names};
 use crate::any_node::{AnyNode, in_one_line};
 use crate::client_flags::{ClientFlags, with_advice};
+use crate::outsiders::Outsiders;
 
 /// Time over which rates are measured.
 const MEASURED_FOR: Duration = Duration::from_secs(2);
@@ -54,7 +55,9 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
     let mut members = view.members().to_vec();
     members.retain(|member| member.producer.http_port > 0);
     members.sort_by_key(Member::name);
-    let notes = notes_on(&members, view.missing().await);
+    let left_out = Outsiders::of(&view).await?.check_none("The model leaves out").err();
+    let mut notes = notes_on(&members, view.missing().await);
+    notes.extend(left_out.clone());
     members.retain(|member| !member.is_down());
     if members.is_empty() {
         return Err("no node that stores messages is up".to_owned());
@@ -98,7 +101,7 @@ async fn ask(node: &AnyNode) -> Result<Found, String> {
             topics.entry(name.clone()).and_modify(|topic| topic.home = Some(index));
         }
     }
-    Ok(Found { nodes, topics, policies, notes })
+    Ok(Found { nodes, topics, policies, notes, left_out })
 }
 
 async fn get_all<T: DeserializeOwned + Send + 'static>(

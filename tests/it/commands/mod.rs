@@ -4,6 +4,7 @@ mod archive;
 mod bench;
 mod cluster;
 mod forwarders;
+mod migration;
 mod partial_views;
 mod spellings;
 mod test_cluster;
