@@ -15,6 +15,8 @@ use grapevine_protocol::VERSION;
 use grapevine_tools::command_line::stopped;
 use tracing::info;
 
+const WHY_IGNORED: &str = "flags end at the first word that is no flag; write -flag=value";
+
 /// Runs a node until SIGINT or SIGTERM; `args` are the flags.
 pub(super) fn nsqd(args: Vec<String>) -> ExitCode {
     main(args, preflight::node, |options: Options| {
@@ -65,7 +67,10 @@ where
     let ignored = T::ignored(args.clone());
     let (mut options, lints) = match T::parse_like_go(args) {
         Ok(Invocation::Run(options, lints)) => (*options, lints),
-        Ok(Invocation::Check(options, lints)) => {
+        Ok(Invocation::Check(options, mut lints)) => {
+            if !ignored.is_empty() {
+                lints.push(format!("ignored: {ignored:?}: {WHY_IGNORED}"));
+            }
             return report_check(check_files(&options), &lints, &options.warnings());
         }
         Ok(Invocation::Help) => {
@@ -94,8 +99,7 @@ where
         tracing::warn!("{warning}");
     }
     if !ignored.is_empty() {
-        let why = "flags end at the first word that is no flag; write -flag=value";
-        tracing::warn!(words = ?ignored, "ignored: {why}");
+        tracing::warn!(words = ?ignored, "ignored: {WHY_IGNORED}");
     }
     let failed = |reason: &dyn Failure| {
         logging::fatal(&log_style, &format!("failed to instantiate {name} - {reason}"));

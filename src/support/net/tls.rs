@@ -5,6 +5,7 @@
 mod expiry;
 mod files;
 mod sessions;
+mod signatures;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

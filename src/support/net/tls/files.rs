@@ -12,7 +12,7 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use tracing::{error, info, warn};
 
-use super::{CaCertificates, CertificateTrouble, Expiry, Identity, PemFile, expiry};
+use super::{CaCertificates, CertificateTrouble, Expiry, Identity, PemFile, expiry, signatures};
 use crate::certificate::{Certificate, FOR_CLIENTS, FOR_SERVERS};
 use crate::{pem, task};
 
@@ -72,6 +72,17 @@ impl TlsFiles {
         (!has_usage(&identity.current.read(), FOR_CLIENTS)).then(|| text.to_owned())
     }
 
+    /// OpenSSL and Go verify more kinds of signatures than this program does.
+    fn unsupported_signature(&self) -> Option<String> {
+        let own = Arc::clone(&self.identity.as_ref()?.current.read());
+        let error = verify(self.cas.as_ref()?, &own, FOR_SERVERS).err()?;
+        Some(format!(
+            "the certificate is signed with {}, which nodes and commands cannot verify; sign it \
+             with SHA-256 or SHA-384, by a key of RSA, P-256 or P-384",
+            signatures::unsupported(&error)?
+        ))
+    }
+
     /// The dates of the certificate in use, and of its issuers.
     pub fn expiries(&self) -> Vec<Expiry> {
         let own = self.identity.as_ref().map(|identity| Arc::clone(&identity.current.read()));
@@ -90,7 +101,7 @@ impl TlsFiles {
             let text = format!("the renewed certificate is not in use, because {reason}");
             troubles.push(CertificateTrouble { is_invalid: false, text });
         }
-        if let Some(text) = self.missing_client_usage() {
+        for text in self.missing_client_usage().into_iter().chain(self.unsupported_signature()) {
             troubles.push(CertificateTrouble { is_invalid: false, text });
         }
         // An expired certificate is refused too, but has its own sentence.
@@ -118,10 +129,11 @@ impl TlsFiles {
     ///
     /// # Errors
     ///
-    /// One line about a certificate that has expired, is not valid yet, or lacks a usage.
+    /// One line about a certificate that has expired, is not valid yet, lacks a usage, or has a
+    /// signature that this program cannot verify.
     pub fn check(&self) -> Result<(), String> {
         check_dates(&self.expiries())?;
-        self.missing_client_usage().map_or(Ok(()), Err)
+        self.missing_client_usage().or_else(|| self.unsupported_signature()).map_or(Ok(()), Err)
     }
 
     /// Reads the files again whenever they change, and then calls `on_reload`. Logs the troubles.
