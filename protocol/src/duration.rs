@@ -58,7 +58,8 @@ pub fn parse_go_duration(text: &str) -> Result<i64, DurationError> {
     parse(text, Units::Go)
 }
 
-/// As [`parse_go_duration`], with one more unit: `d` is a day of 24 hours, as in `7d` or `1d12h`.
+/// As [`parse_go_duration`], with two more units: `d` is a day of 24 hours, as in `7d` or `1d12h`,
+/// and `w` is seven days.
 ///
 /// # Errors
 ///
@@ -129,6 +130,7 @@ fn parse_term<'a>(
         "m" => 60 * NANOS_PER_SEC,
         "h" => 3_600 * NANOS_PER_SEC,
         "d" if units == Units::WithDays => 86_400 * NANOS_PER_SEC,
+        "w" if units == Units::WithDays => 7 * 86_400 * NANOS_PER_SEC,
         _ => {
             let unit = crate::go_quote(unit.as_bytes());
             let text = crate::go_quote(text.as_bytes());

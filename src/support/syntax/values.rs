@@ -1,11 +1,12 @@
 //! Texts to values, by the rules of Go's `flag`, `strconv` and `time` packages. Durations may
-//! also have days, and sizes a unit.
+//! also have days and weeks, and sizes a unit.
 
 use std::time::Duration;
 
 use grapevine_protocol::{DurationError, parse_duration};
 
-/// The units of sizes, in lower case, each with its number of bytes.
+/// The units of sizes, in lower case, each with its number of bytes. The last `b` may be left out,
+/// as in Kubernetes.
 const SIZE_UNITS: [(&str, u64); 9] = [
     ("b", 1),
     ("kb", 1_000),
@@ -77,7 +78,7 @@ pub fn count(text: &str) -> Result<u64, String> {
 }
 
 /// Reads a number of bytes: a whole number as [`integer`] reads it, or a decimal number with a
-/// unit, such as `50GB`, `1.5 GB` or `512KiB`. The case of the unit does not matter.
+/// unit, such as `50GB`, `1.5 GB`, `512KiB` or `8Gi`. The case of the unit does not matter.
 ///
 /// # Errors
 ///
@@ -90,7 +91,9 @@ pub fn signed_size(text: &str) -> Result<i64, String> {
     let is_of_number = |c: char| c.is_ascii_digit() || c == '.';
     let (number, unit) = text.split_at(text.find(|c| !is_of_number(c)).unwrap_or(text.len()));
     let unit = unit.trim_start().to_ascii_lowercase();
-    let &(_, unit_bytes) = SIZE_UNITS.iter().find(|(name, _)| *name == unit).ok_or(NOT_A_SIZE)?;
+    let is_named =
+        |name: &str| name == unit || !unit.is_empty() && name.strip_suffix('b') == Some(&unit);
+    let &(_, unit_bytes) = SIZE_UNITS.iter().find(|(name, _)| is_named(name)).ok_or(NOT_A_SIZE)?;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().map_err(|_| NOT_A_SIZE)?;
     let scale = u32::try_from(fraction.len()).ok().and_then(|places| 10_u128.checked_pow(places));
@@ -118,7 +121,8 @@ pub fn port(text: &str) -> Result<u16, String> {
     u16::try_from(integer(text)?).map_err(|_| "not a port number".to_owned())
 }
 
-/// Reads a duration as Go's `time.ParseDuration` does (`300ms`, `1h30m`, `0`), or days (`7d`).
+/// Reads a duration as Go's `time.ParseDuration` does (`300ms`, `1h30m`, `0`), or in days or weeks
+/// (`7d`, `1w`).
 ///
 /// # Errors
 ///
@@ -171,6 +175,7 @@ mod tests {
             ("+1us", 1_000),
             ("7\u{b5}s", 7_000),
             ("7d", 604_800_000_000_000),
+            ("1w1d", 691_200_000_000_000),
             ("0", 0),
             ("0s", 0),
         ];
@@ -209,6 +214,8 @@ mod tests {
             ("010kB", 10_000),
             ("512KiB", 512 << 10),
             ("2TiB", 2 << 40),
+            ("50Gi", 50 << 30),
+            ("50G", 50_000_000_000),
             ("7B", 7),
             ("0GB", 0),
             ("0.0001kB", 1),
@@ -216,7 +223,7 @@ mod tests {
         for (text, bytes) in good {
             assert_eq!(size(text), Ok(bytes), "{text}");
         }
-        for text in ["", "GB", "50G", "1,5GB", "1.2.3GB", ".GB", "-1GB", "1.5", "5GB2", "5 \u{e9}"]
+        for text in ["", "GB", "50i", "1,5GB", "1.2.3GB", ".GB", "-1GB", "1.5", "5GB2", "5 \u{e9}"]
         {
             assert_eq!(size(text), Err(NOT_A_SIZE.to_owned()), "{text}");
         }

@@ -148,7 +148,7 @@ fn a_config_file_is_checked_beside_the_node_that_uses_its_data_path() {
     assert_eq!(check("max_disk_bytes = '50GB'\nforget_after = '7d'"), valid);
     for (line, said) in [
         ("replcias = 2", "did you mean replicas?"),
-        ("max_disk_bytes = '50G'", "max_disk_bytes = \"50G\": write a number of bytes, or a size"),
+        ("max_disk_bytes = '50X'", "max_disk_bytes = \"50X\": write a number of bytes, or a size"),
         ("snappy = [1]", "snappy must be true or false, not a list"),
         ("policy_file = '/nowhere'", "--policy-file \"/nowhere\""),
         ("auth_file = '/nowhere'", "--auth-file \"/nowhere\""),
