@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use comfy_table::Table;
-use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, Set, plant};
+use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, Place, Set, plant};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -25,28 +25,34 @@ pub(super) fn run(args: &MutantsArgs, answer: &mut Answer) -> Ending {
     if !IS_AVAILABLE {
         return Err(HOW_TO_BUILD.to_owned());
     }
-    let source = Source::open(&args.scenario, &args.sets)?;
-    let search = Search { mutants: chosen(args)?, ..args.search.clone() };
     let started = Instant::now();
-    let bar = answer::bar(search.mutants.len() as u64, "bugs");
-    let plan = |seed: u64| source.plan(seed);
+    let groups = grouped(args, answer)?;
+    let count = groups.iter().map(|(_, mutants)| mutants.len() as u64).sum();
+    let bar = answer::bar(count, "bugs");
     let run =
         |mutant: Option<Mutant>, plan: &crate::plan::Plan| plant(mutant, || execute(plan, None));
-    let all = search.start(&plan, &run, &|bug| {
-        bar.inc(1);
-        bar.set_message(bug.mutant.id());
-    });
+    let mut all = Vec::new();
+    let mut small = BTreeMap::new();
+    for (source, mutants) in groups {
+        let budget = args.search.budget.saturating_sub(started.elapsed());
+        let search = Search { mutants, budget, ..args.search.clone() };
+        let bugs = search.start(&|seed: u64| source.plan(seed), &run, &|bug| {
+            bar.inc(1);
+            bar.set_message(bug.mutant.id());
+        });
+        let shrunk = bugs.iter().filter(|_| args.shrink);
+        small.extend(shrunk.filter_map(|bug| Some((bug.mutant, Small::of(bug, &source)?))));
+        all.extend(bugs);
+    }
     bar.finish_and_clear();
     let took = started.elapsed();
-    let small = all.iter().filter(|_| args.shrink);
-    let small = small.filter_map(|bug| Some((bug.mutant, Small::of(bug, &source)?))).collect();
     let verdict = verdict(&all);
     answer.json(json!({
         "took_s": took.as_secs_f64(),
         "mutants": all.iter().map(|bug| json_of(bug, &small)).collect::<Vec<_>>(),
     }));
     answer.say(&format!("{}\n", table(&all, &small)));
-    if search.matrix {
+    if args.search.matrix {
         answer.say(&format!("{}\n", matrix(&all)));
     }
     let found = all.iter().filter(|bug| bug.found.is_some()).count();
@@ -58,6 +64,32 @@ pub(super) fn run(args: &MutantsArgs, answer: &mut Answer) -> Ending {
         Small::text(&small)
     ));
     Ok(verdict)
+}
+
+/// The chosen bugs, by the scenario in which they are sought.
+fn grouped(args: &MutantsArgs, answer: &mut Answer) -> Result<Vec<(Source, Vec<Mutant>)>, String> {
+    let mutants = chosen(args)?;
+    if let Some(scenario) = &args.scenario {
+        return Ok(vec![(Source::open(scenario, &args.sets)?, mutants)]);
+    }
+    let mut by_place = BTreeMap::<Place, Vec<Mutant>>::new();
+    for mutant in mutants {
+        match mutant.place() {
+            Some(place) => by_place.entry(place).or_default().push(mutant),
+            None => answer.say(&format!("{mutant} is left out, because a test finds it.\n")),
+        }
+    }
+    by_place.into_iter().map(|(place, mutants)| Ok((open(place, args)?, mutants))).collect()
+}
+
+fn open(place: Place, args: &MutantsArgs) -> Result<Source, String> {
+    let scenario = match place.scenario() {
+        // A build with planted bugs runs in its checkout.
+        file if file.ends_with(".toml") => format!("simulations/scenarios/{file}"),
+        name => name.to_owned(),
+    };
+    let overrides = place.overrides().iter().map(|it| (*it).to_owned());
+    Source::open(&scenario, &Vec::from_iter(overrides.chain(args.sets.iter().cloned())))
 }
 
 fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {

@@ -4,11 +4,14 @@
 //! `mutants` that line does nothing, so released programs have no planted bug. With the feature,
 //! [`plant`] switches on one bug in the current thread.
 //!
-//! The table below gives each bug its id, its name, its set and its meaning.
+//! The table below gives each bug its id, its name, its set and its meaning. [`Mutant::place`] says
+//! which scenario finds it.
 
+mod place;
 mod planting;
 mod set;
 
+pub use self::place::Place;
 pub use self::planting::{IS_AVAILABLE, is_planted, plant};
 pub use self::set::Set;
 

@@ -1,4 +1,4 @@
-//! The sets of planted bugs, and what finds each.
+//! The sets of planted bugs.
 
 /// Groups of planted bugs that are searched together.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -9,50 +9,48 @@ pub enum Set {
     Second,
     /// One for each rule that no bug of the other sets breaks, so that every rule is tested.
     Rules,
-    /// Bugs that show where one node is badly connected, found by the scenario `bad-network`.
+    /// Bugs that show where one node is badly connected.
     Network,
-    /// Bugs of brokers, found by scenarios with brokers.
+    /// Bugs of brokers.
     Brokers,
     /// Bugs that lose names. They need topics that few nodes have, so a test of the simulator has
     /// a scenario for them.
     Names,
-    /// Bugs of policies, found by scenarios with a `policy`.
+    /// Bugs of policies.
     Policies,
-    /// Bugs of `in_order` and `once`, found by the scenario `order`.
+    /// Bugs of `in_order` and `once`.
     Order,
-    /// Bugs of replication, found by scenarios with `replicas` and by the tests of
-    /// `grapevine-replication`.
+    /// Bugs of replication.
     Copies,
-    /// Bugs that show on bad disks, found by the scenario `bad-disks`.
+    /// Bugs that show on bad disks.
     Damage,
-    /// Bugs of failovers and handovers, found by the scenario `handovers`.
+    /// Bugs of failovers and handovers.
     Handovers,
-    /// Bugs that make the manual's procedures unsafe, found by the scenario `procedures`.
+    /// Bugs that make the manual's procedures unsafe.
     Procedures,
-    /// Bugs of requests to the whole cluster, found by the scenario `settings`.
+    /// Bugs of requests to the whole cluster.
     Settings,
-    /// Bugs of homes, found by the scenario `homes`. H09 and H11 are too rare there, and are found
-    /// by the tests of `grapevine-replication`.
+    /// Bugs of homes.
     Homes,
-    /// Bugs around nodes that cannot work, found by the scenario `sick`.
+    /// Bugs around nodes that cannot work.
     Sick,
-    /// Bugs that make publishers wait for syncs, found by the scenario `ordinary-day`.
+    /// Bugs that make publishers wait for syncs.
     Disks,
-    /// Bugs of the shared log, found by the scenario `broker` with `durability = "fsync"`.
+    /// Bugs of the shared log.
     SharedLog,
-    /// Bugs that hurt consumers behind a gateway, found by the scenario `gateways`.
+    /// Bugs that hurt consumers behind a gateway.
     Gateways,
-    /// Bugs that show with many nodes or workers, found by the scenario `growth`.
+    /// Bugs that show with many nodes or workers.
     Growth,
-    /// Bugs of backoff, rejections, crashing jobs and rate limits, found by the scenario `jobs`.
+    /// Bugs of backoff, rejections, crashing jobs and rate limits.
     Jobs,
-    /// Bugs of spans that outlast a process, found by the scenario `year`.
+    /// Bugs of spans that outlast a process.
     Year,
-    /// Bugs of replays, found by the scenario `replays`.
+    /// Bugs of replays.
     Replays,
-    /// Bugs in which two features meet, found by the scenario `everything`.
+    /// Bugs in which two features meet.
     Everything,
-    /// Bugs that show where machines come and go, found by the scenario `fleet`.
+    /// Bugs that show where machines come and go.
     Fleet,
     /// Bugs of a topic's logs, found by the tests of `grapevine-broker`.
     Parts,

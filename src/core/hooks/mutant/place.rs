@@ -1,0 +1,145 @@
+//! Where the simulator finds each planted bug soonest. `simulate mutants` looks there, unless it is
+//! given a scenario.
+
+use super::{Mutant, Set};
+
+/// A scenario, and the keys that are overridden in it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Place {
+    scenario: &'static str,
+    overrides: &'static [&'static str],
+}
+
+impl Place {
+    /// The name of a built-in scenario, or of a file in `simulations/scenarios`.
+    pub const fn scenario(self) -> &'static str {
+        self.scenario
+    }
+
+    /// Each as `KEY=VALUE`.
+    pub const fn overrides(self) -> &'static [&'static str] {
+        self.overrides
+    }
+}
+
+const fn at(scenario: &'static str, overrides: &'static [&'static str]) -> Option<Place> {
+    Some(Place { scenario, overrides })
+}
+
+const MANY_OPERATIONS: &str = "broker.operations=2.0";
+
+impl Mutant {
+    /// Where to look for this bug. `None`: the simulator meets it too seldom, so a test finds it.
+    pub const fn place(self) -> Option<Place> {
+        match self.set() {
+            Set::First | Set::Second | Set::Rules | Set::Canary => at("swarm", &[]),
+            Set::Network => at("bad-network", &[]),
+            Set::Brokers => at("broker", &[]),
+            Set::Policies => at("policies", &[]),
+            Set::Order => at("order", &[]),
+            Set::Procedures => at("procedures", &[]),
+            Set::Disks => at("ordinary-day", &[]),
+            Set::SharedLog => at("broker", &["broker.durability=fsync"]),
+            Set::Gateways => at("gateways", &[]),
+            Set::Growth => at("growth", &[]),
+            Set::Jobs => at("jobs", &[]),
+            Set::Year => at("year", &[]),
+            Set::Replays => at("replays", &[]),
+            Set::Copies => self.place_among_replicas(),
+            Set::Damage | Set::Handovers => self.place_among_moves(),
+            Set::Settings | Set::Homes | Set::Sick => self.place_among_homes(),
+            Set::Everything => self.place_in_everything(),
+            Set::Fleet => self.place_in_fleet(),
+            Set::Names | Set::Parts => None,
+        }
+    }
+
+    const fn place_among_replicas(self) -> Option<Place> {
+        match self {
+            Self::CountsSentAsStored
+            | Self::ReplacesFinishesOnNewTerm
+            | Self::ReplicaOmitsChannel => at("copies", &[]),
+            // A failover that is too early shows in the order of a key.
+            Self::FailsOverWithoutAnswers => at("handovers", &[]),
+            // Two primaries show only while their chapter is unfinished.
+            Self::IgnoresGreaterTerm => at("copies", &["broker.consumers=0"]),
+            _ => None,
+        }
+    }
+
+    const fn place_among_moves(self) -> Option<Place> {
+        match self {
+            Self::SkipsScrub => at("42-scrub-without-consumers.toml", &[]),
+            Self::GivesUpWhileReplicaAway
+            | Self::SkipsChapterStateSync
+            | Self::TruncatesAtHole
+            | Self::FinishesSkippedDamage => at("43-damage-while-a-replica-is-away.toml", &[]),
+            Self::HandsOverBeforeExportEnds => at("44-drain-without-replicas.toml", &[]),
+            Self::DrainScattersOrderedChapters => {
+                at("44-drain-without-replicas.toml", &["broker.timeout=0.1", MANY_OPERATIONS])
+            }
+            Self::FailoverIgnoresChapterOrder => at("48-many-chapters-handed-over.toml", &[]),
+            Self::KeepsInterruptedExport => at("50-killed-during-a-drain.toml", &[]),
+            Self::StoppingNodeTakesOver
+            | Self::TakesNewDrainingNodeForGone
+            | Self::DrainOverlooksMixedChapters
+            | Self::ExportPassesInFlight => None,
+            _ if matches!(self.set(), Set::Damage) => at("bad-disks", &[]),
+            _ => at("handovers", &[]),
+        }
+    }
+
+    const fn place_among_homes(self) -> Option<Place> {
+        match self {
+            Self::NewMemberIgnoresCreations => at("51-channels-before-a-join.toml", &[]),
+            Self::IgnoresHangingDisk | Self::ChoosesAnyHome => at("sick", &[]),
+            // A stream stops only when its window is full, which takes many publishes.
+            Self::StreamWaitsForBlockedTopic => {
+                at("49-one-topic-hangs.toml", &["broker.publish=60"])
+            }
+            Self::AnswersWithInFlight | Self::CountsOldAnswer | Self::AwaitsOnlyOwnMembers => None,
+            _ if matches!(self.set(), Set::Settings) => at("settings", &[]),
+            _ => at("homes", &[]),
+        }
+    }
+
+    const fn place_in_everything(self) -> Option<Place> {
+        let overrides: &[&str] = match self {
+            Self::CancelledBytesCount
+            | Self::ReplaysCompactedCopies
+            | Self::FailoverSparesOlderJobs
+            | Self::LeaseMatchesAnyTimestamp => &[MANY_OPERATIONS],
+            Self::ReplacedHomeConfirms => &[MANY_OPERATIONS, "run.variant=freezes"],
+            Self::FailsOverBeforeLaterStoppedNodes => {
+                &["run.variant=planned", "broker.requeue=0.5", "broker.operations=0.1"]
+            }
+            _ => &[],
+        };
+        at("everything", overrides)
+    }
+
+    const fn place_in_fleet(self) -> Option<Place> {
+        let overrides: &[&str] = match self {
+            Self::AcknowledgesAloneAfterForgetting => {
+                &["run.variant=long isolation", "broker.replicas=2", "broker.safety=true"]
+            }
+            // These two need a node that returns late, and is not replaced meanwhile.
+            Self::DeliversOldReplicas => &[
+                "run.variant=late return",
+                "fault.0.at=50s",
+                "fault.1.at=50s",
+                "broker.replicas=2",
+                "broker.cluster_requests=0",
+            ],
+            Self::ForgetsDeletionsWithNodes => &[
+                "run.variant=late return",
+                "fault.0.at=54s",
+                "fault.1.at=54s",
+                "fault.5.kill.restart=45s",
+                "broker.cluster_requests=1.0",
+            ],
+            _ => &[],
+        };
+        at("fleet", overrides)
+    }
+}
