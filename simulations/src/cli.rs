@@ -115,7 +115,7 @@ fn run(
         Command::Report(args) => report::run(args, answer),
         Command::Bench(args) => bench::run(args, answer),
         Command::Selftest { seeds } => selftest::run(*seeds, answer),
-        Command::List { scenario } => documentation::list(scenario.as_deref(), answer),
+        Command::List { scenario, all } => documentation::list(scenario.as_deref(), *all, answer),
         Command::Explain { rule } => documentation::explain(rule.as_deref(), answer),
         Command::Schema => {
             answer.print(crate::scenario::SCHEMA);

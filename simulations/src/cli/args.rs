@@ -80,6 +80,9 @@ pub enum Command {
     List {
         /// Print the file of this scenario, as a starting point for your own
         scenario: Option<String>,
+        /// Also list the scenarios for Grapevine's developers
+        #[arg(long)]
+        all: bool,
     },
     /// Run a scenario once and print the results
     Run(RunArgs),
@@ -285,9 +288,8 @@ impl Format {
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "Deprecated:\n      --shelf  Another name for --bug-set")]
 pub struct MutantsArgs {
-    /// The scenario to run
-    #[arg(default_value = "swarm")]
-    pub scenario: String,
+    /// The scenario to run; without one, each bug gets the one that finds it soonest
+    pub scenario: Option<String>,
     /// Override a key of the scenario, such as net.loss=0.05
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub sets: Vec<String>,
@@ -314,46 +316,46 @@ pub enum SetName {
     Second,
     /// Bugs that only one rule can find
     Rules,
-    /// Bugs that affect badly connected nodes, for the scenario bad-network
+    /// Bugs that affect badly connected nodes
     Network,
-    /// Bugs of brokers, for a scenario with brokers
+    /// Bugs of brokers
     Brokers,
-    /// Bugs of replication, for a scenario with `replicas`
+    /// Bugs of replication
     #[value(name = "copies")]
     Replication,
-    /// Bugs of policies, for the scenario policies
+    /// Bugs of policies
     Policies,
-    /// Bugs of in_order and once, for the scenario order
+    /// Bugs of in_order and once
     Order,
-    /// Bugs that show on bad disks, for bad-disks and the scenario files 42 and 43
+    /// Bugs that show on bad disks
     Damage,
-    /// Bugs of failovers and handovers, for the scenario handovers and the scenario file 44
+    /// Bugs of failovers and handovers
     Handovers,
-    /// Bugs that make the manual's procedures unsafe, for the scenario procedures
+    /// Bugs that make the manual's procedures unsafe
     Procedures,
-    /// Bugs of requests to the whole cluster, for the scenario settings
+    /// Bugs of requests to the whole cluster
     Settings,
-    /// Bugs of homes, for the scenario homes
+    /// Bugs of homes
     Homes,
-    /// Bugs around nodes that cannot work, for the scenario sick
+    /// Bugs around nodes that cannot work
     Sick,
-    /// Bugs that make publishers wait for syncs, for the scenario ordinary-day
+    /// Bugs that make publishers wait for syncs
     Disks,
-    /// Bugs of the shared log, for the scenario broker with the durability fsync
+    /// Bugs of the shared log
     SharedLog,
-    /// Bugs that hurt consumers behind a gateway, for the scenario gateways
+    /// Bugs that hurt consumers behind a gateway
     Gateways,
-    /// Bugs that show with many nodes or workers, for the scenario growth
+    /// Bugs that show with many nodes or workers
     Growth,
-    /// Bugs of backoff, rejections, crashing jobs and delivery limits, for the scenario jobs
+    /// Bugs of backoff, rejections, crashing jobs and delivery limits
     Jobs,
-    /// Bugs of spans that outlast a process, for the scenario year
+    /// Bugs of spans that outlast a process
     Year,
-    /// Bugs of replays, for the scenario replays
+    /// Bugs of replays
     Replays,
-    /// Bugs in which two features meet, for the scenario everything
+    /// Bugs in which two features meet
     Everything,
-    /// Bugs that show where machines come and go, for the scenario fleet
+    /// Bugs that show where machines come and go
     Fleet,
     /// All bugs that need no brokers
     All,

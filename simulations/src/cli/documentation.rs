@@ -11,7 +11,7 @@ use super::answer::Answer;
 use crate::rules;
 use crate::scenario::builtin;
 
-pub(super) fn list(name: Option<&str>, answer: &mut Answer) -> Ending {
+pub(super) fn list(name: Option<&str>, lists_all: bool, answer: &mut Answer) -> Ending {
     if let Some(name) = name {
         let builtin = builtin::list().iter().find(|builtin| builtin.name == name);
         let builtin = builtin
@@ -29,10 +29,10 @@ pub(super) fn list(name: Option<&str>, answer: &mut Answer) -> Ending {
     }
     let hint =
         "Run one with `simulate run NAME`. To start your own from it, use `simulate list NAME`.";
-    let text = format!(
-        "Partitions and other outages:\n{for_users}\n\n{hint}\n\n\
-         Scenarios for Grapevine's developers:\n{for_developers}\n"
-    );
+    let mut text = format!("Partitions and other outages:\n{for_users}\n\n{hint}\n");
+    if lists_all {
+        text += &format!("\nScenarios for Grapevine's developers:\n{for_developers}\n");
+    }
     answer.document(&text, &json!({ "scenarios": all }))
 }
 

@@ -2,42 +2,48 @@
 
 use clap::{Arg, Command};
 
-/// Each group has a title, and the beginnings of the names of its flags. A flag belongs to the
-/// first group that fits, and to the group with the empty beginning if no other does.
+/// Each group has a title, and the names of its flags. A name that ends with a hyphen stands for
+/// all that begin with it. A flag belongs to the first group that fits, and to the group with the
+/// empty name if no other does.
 pub type Groups = &'static [(&'static str, &'static [&'static str])];
+
+/// The title of the flags that most users need. They are listed in the order that is given here.
+const USUAL: &str = "Usual flags";
 
 /// The flags of a node.
 pub const OF_NODE: Groups = &[
-    ("Addresses", &["tcp-address", "http-address", "https-address", "broadcast-"]),
-    ("Storage", &["data-path", "durability", "sync-", "max-bytes-per-file", "max-disk-"]),
-    ("Replication", &["safety", "replica", "forget-after", "min-replicas", "repair-", "takeover-"]),
-    ("Gateway", &["gateway"]),
+    (
+        USUAL,
+        &[
+            "data-path",
+            "gossip-seed-address",
+            "broadcast-address",
+            "tcp-address",
+            "http-address",
+            "safety",
+            "gateway",
+            "drain-on-stop",
+            "gossip-key-file",
+            "policy-file",
+            "config",
+            "check-config",
+        ],
+    ),
+    ("Addresses", &["https-address", "broadcast-", "lookup-", "lookupd-"]),
+    ("Storage", &["durability", "sync-", "max-bytes-per-file", "max-disk-", "scrub-"]),
+    (
+        "Replication",
+        &["replicas", "replication-", "forget-after", "min-replicas", "repair-", "takeover-"],
+    ),
+    ("Gateway", &["gateway-"]),
     (
         "Cluster",
-        &[
-            "gossip-",
-            "cluster-",
-            "init-grace",
-            "drain-",
-            "lookup",
-            "inactive-",
-            "tombstone-",
-            "topology-",
-        ],
+        &["gossip-", "cluster-", "init-grace", "stop-wait", "inactive-", "tombstone-", "topology-"],
     ),
     ("Authentication and TLS", &["auth-", "http-auth", "tls-", "acl-", "admin-"]),
     (
         "Messages",
-        &[
-            "msg-",
-            "max-msg-",
-            "max-req-",
-            "max-defer-",
-            "max-body-",
-            "max-once-",
-            "mem-queue-",
-            "policy-",
-        ],
+        &["msg-", "max-msg-", "max-req-", "max-defer-", "max-body-", "max-once-", "mem-queue-"],
     ),
     (
         "Clients",
@@ -54,19 +60,24 @@ pub const OF_COMMAND: Groups = &[
     ("Flags for the connection", &["nsqd-http-address", "http-client-", "secret-file", "tls-"]),
 ];
 
+/// More flags than any group names.
+const FLAGS_OF_GROUP_MAX: usize = 100;
+
 /// Gives each flag the title of its group as its heading.
 pub fn grouped(command: Command, groups: Groups) -> Command {
     command.mut_args(|arg| {
         let flag = arg.get_long().unwrap_or_default();
-        let begins = |name: &&str| !name.is_empty() && flag.starts_with(name);
-        let named = groups.iter().position(|(_, names)| names.iter().any(begins));
+        let fits = |name: &&str| *name == flag || name.ends_with('-') && flag.starts_with(name);
+        let named = groups.iter().position(|(_, names)| names.iter().any(fits));
         let others = groups.iter().position(|(_, names)| names.contains(&""));
         let index = named.or(others).expect("one group takes all other flags");
-        arg.help_heading(groups[index].0).display_order(index)
+        let (title, names) = groups[index];
+        let place = names.iter().position(fits).filter(|_| title == USUAL).unwrap_or(0);
+        arg.help_heading(title).display_order(index * FLAGS_OF_GROUP_MAX + place)
     })
 }
 
-/// The flags of a command in the order of their groups, and by name within each.
+/// The flags of a command in the order of their groups. Only the usual ones are not sorted by name.
 pub fn in_order(command: &Command) -> Vec<&Arg> {
     let mut flags = Vec::from_iter(command.get_arguments());
     flags.sort_by_key(|arg| {

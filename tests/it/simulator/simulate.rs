@@ -305,7 +305,7 @@ fn two_cases_are_compared_event_by_event() {
 #[test]
 fn what_there_is_to_know_is_printed() {
     let dir = TempDir::new().unwrap();
-    let list = simulate(dir.path(), &["list"]);
+    let list = simulate(dir.path(), &["list", "-all"]);
     for name in ["split-brain", "partition-5", "swarm"] {
         assert!(list.stdout.contains(name), "{name}: {}", list.stdout);
     }
@@ -463,6 +463,8 @@ fn a_run_that_was_not_made_is_no_success() {
 fn lists_and_help_put_first_what_users_need() {
     let dir = TempDir::new().unwrap();
     let list = simulate(dir.path(), &["list"]).stdout;
+    assert!(list.contains("split-brain") && !list.contains("handovers"), "{list}");
+    let list = simulate(dir.path(), &["list", "-all"]).stdout;
     let (users, developers) = list.split_once("developers:").expect("a heading");
     assert!(users.contains("split-brain") && developers.contains("handovers"), "{list}");
     for command in ["run", "what-if"] {
