@@ -7,13 +7,15 @@ use super::numbers::{table, text};
 use super::topics::any_node;
 
 /// The pages that users of the admin need most, with their subjects.
-const PAGES: [(&str, &str); 8] = [
+const PAGES: [(&str, &str); 10] = [
     ("tools.md", "This admin, its charts, and the commands"),
+    ("coming-from-nsq.md", "The differences from NSQ, the migration, and the way back"),
+    ("gossip.md", "How nodes find each other, and why their lookups can differ"),
     ("troubleshooting.md", "Each problem that the admin reports, and what to do"),
     ("queues.md", "Policies, limits, dead letters and replay"),
     ("ordering.md", "Ordering by key, and deduplication"),
-    ("operations.md", "Replacing, adding and removing nodes, and full disks"),
-    ("replication.md", "Replicas and failover"),
+    ("operations.md", "Replacing, adding, removing and upgrading nodes, and full disks"),
+    ("guarantees.md", "Every way to lose a message, replicas and failover"),
     ("simulation.md", "Simulating outages and network partitions"),
     ("http-api.md", "Every HTTP request"),
 ];

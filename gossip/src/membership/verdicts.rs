@@ -5,6 +5,9 @@
 //! answer ends it: to a ping, through a third member, or by stream. So a node with a bad network
 //! can lose its own members, but cannot take members from others.
 //!
+//! Nodes without a common neighbour, such as the ends of a chain, can take each other for down.
+//! Their lookups may then change back and forth, and failovers can cause duplicates.
+//!
 //! The ideas are those of memberlist and of Lifeguard (Dadgar et al., arXiv:1707.00788).
 //!
 //! `docs/decisions/0009-who-is-believed-about-deaths.md` has the reasons. The times here are those

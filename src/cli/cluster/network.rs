@@ -2,6 +2,10 @@
 //!
 //! A cut is silent. Datagrams are lost, a new connection gets no answer, and an open one stands
 //! still until the link is back. [`test_proxy`] is the nodes' side.
+//!
+//! This differs from a real network in two ways. A connection goes on at once when the link is
+//! back, where TCP would wait for its next retransmission. And a cut in one direction stops both
+//! directions of a connection at once.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,7 +1,11 @@
 //! The policies `max_rate` and `max_in_flight`: how many deliveries a channel may make now.
 //!
 //! Within any time *t*, a channel makes at most 1 + rate × (*t* + [`TIMER_SLACK`]) deliveries. An
-//! idle channel saves nothing up. The state is not saved, so a restart may add one delivery.
+//! idle channel saves nothing up. The state is not saved, so a restart may add one delivery. So may
+//! a move of the home, or a change of the rate.
+//!
+//! After a timeout, a lost connection or a failover, a worker may still be at a job that no longer
+//! counts as in flight. HTTP workers get only the deliveries that no TCP consumer is ready for.
 
 use std::time::Duration;
 

@@ -2,6 +2,10 @@
 //!
 //! The heartbeats of a leg are too rare to tell that. Its messages would wait for their timeouts,
 //! and a gateway could deliver them out of order when the link returns.
+//!
+//! If only the link to a member is cut, the messages that were sent into it return after about
+//! 13 s, which costs an attempt. Without replicas, no stream notices the cut. They then return only
+//! by their timeout, and the gateway may deliver them once more when the link is back.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
 };
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::version::{TLS12, TLS13};
@@ -71,7 +72,8 @@ impl Certificates {
         roots
             .add(CertificateDer::from_pem_file(self.path("ca.pem")).expect("a PEM file"))
             .expect("a root");
-        let builder = ClientConfig::builder_with_protocol_versions(&[version]);
+        let builder = ClientConfig::builder_with_provider(provider());
+        let builder = builder.with_protocol_versions(&[version]).expect("a known version");
         let builder = builder.with_root_certificates(roots);
         let config = if has_certificate {
             let chain =
@@ -89,8 +91,14 @@ impl Certificates {
     pub(crate) fn server(&self) -> Arc<ServerConfig> {
         let read = |name| CertificateDer::from_pem_file(self.path(name)).expect("a PEM file");
         let key = PrivateKeyDer::from_pem_file(self.path("server.key")).expect("a PEM file");
-        let config = ServerConfig::builder_with_protocol_versions(&[&TLS12, &TLS13]);
+        let config = ServerConfig::builder_with_provider(provider());
+        let config = config.with_protocol_versions(&[&TLS12, &TLS13]).expect("known versions");
         let config = config.with_no_client_auth().with_single_cert(vec![read("server.pem")], key);
         Arc::new(config.expect("a certificate and its key"))
     }
+}
+
+#[allow(deprecated, reason = "the program uses ring too")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -9,6 +9,9 @@
 //! A gateway's worker also has messages of other nodes. [`Pulled::is_isolated`] tells the gateway
 //! to keep these away, and its [`WorkerState`] says whether the worker had any in the end.
 //!
+//! A worker with several connections can run one suspect on each. Its crash may then end the last
+//! attempt of a good job, which becomes a dead letter.
+//!
 //! A worker that has sent CLS has not crashed. Crashes are not saved, so a restart or a failover
 //! costs up to two more.
 //!

@@ -8,6 +8,11 @@
 //! behind it must not take itself for the last one, so that needs more proof: the other machine
 //! has closed the stream in order. A firewall resets a stream, or lets it time out.
 //!
+//! That proof errs in two cases. A node that starts behind such a firewall may be the first of a
+//! cluster that starts anew, so its gateway is ready. And a process that crashes with unread data
+//! resets its streams. If all other nodes end in that way, the gateway is not ready until one is
+//! back.
+//!
 //! A node that crashes again and again may be back before each check, and gone before consumers
 //! have found it. Its chapters fail over as soon as its stream ends.
 

@@ -4,7 +4,8 @@
 //! silent for `-takeover-after`, the secondary of the lowest rank begins a new term and becomes a
 //! candidate. It asks all members what they know to be finished, and becomes the primary once they
 //! have answered or are late. There is no vote: both sides of a partition may have a primary, and
-//! the greater term wins when they meet.
+//! the greater term wins when they meet. So a primary that was only frozen goes on delivering until
+//! it hears of the new term, which causes duplicates.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
