@@ -135,7 +135,10 @@ impl AnyNode {
 
     /// [`View::of`], with its errors in one line.
     pub(super) async fn view(&self) -> Result<View, String> {
-        View::of(self).await.map_err(|refused| in_one_line(&refused))
+        View::of(self).await.map_err(|refused| match lack_the_path(&refused) {
+            true => joined(&refused) + "; NSQ's servers know no members, so name a Grapevine node",
+            false => in_one_line(&refused),
+        })
     }
 
     /// The members that the first node sees, and the way to them.
@@ -232,11 +235,14 @@ pub(super) fn check_admitted(nodes: &[SurveyedNode]) -> Result<(), Vec<Unanswere
 /// Joins the errors in one line.
 pub(super) fn in_one_line(refused: &[Unanswered]) -> String {
     let mut line = joined(refused);
-    // No server has the path.
-    if refused.iter().all(|refused| refused.reason == "NOT_FOUND") {
+    if lack_the_path(refused) {
         line += "; an nsqd of NSQ knows no other nodes, so name its nsqlookupd";
     }
     line
+}
+
+fn lack_the_path(refused: &[Unanswered]) -> bool {
+    refused.iter().all(|refused| refused.reason == "NOT_FOUND")
 }
 
 /// Time after which progress is shown.

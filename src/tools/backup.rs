@@ -12,7 +12,6 @@ use clap::Parser;
 use grapevine_admin::words::plain;
 use grapevine_net::task::Tasks;
 use grapevine_process::terminal;
-use grapevine_protocol::documents::Member;
 use grapevine_remote::down::nodes_up;
 use grapevine_remote::servers::{Servers, Unanswered};
 use http::Method;
@@ -21,10 +20,10 @@ use serde::{Deserialize, Serialize};
 use self::fetch::{Fetched, Output, PIECE_TIME_MAX, fetch};
 use super::any_node::{AnyNode, reaching};
 use super::command_line::{Started, json_line, positive, run};
-use super::members::find;
+use super::members::running_member;
 use super::outsiders::Outsiders;
 use super::table::table;
-use super::view::note_missing;
+use super::view::{View, note_missing};
 
 #[derive(Clone, Debug, Parser)]
 pub struct BackupFlags {
@@ -73,7 +72,7 @@ pub fn main(mut flags: BackupFlags, names: &[String]) -> Started {
         let servers_for = |timeout| {
             reaching(flags.node.servers_with_timeout(timeout), view.asked(), view.document())
         };
-        let nodes = select(view.members(), names)?;
+        let nodes = select(&view, names).await?;
         if is_piped && nodes.len() != 1 {
             return Err("-output=- writes one archive, so name one node".to_owned());
         }
@@ -180,11 +179,15 @@ impl Job {
 }
 
 /// The nodes to ask: those with these `names`, or else all that are up.
-fn select(members: &[Member], names: &[String]) -> Result<BTreeSet<String>, String> {
+async fn select(view: &View, names: &[String]) -> Result<BTreeSet<String>, String> {
     if names.is_empty() {
-        return Ok(BTreeSet::from_iter(nodes_up(members)));
+        return Ok(BTreeSet::from_iter(nodes_up(view.members())));
     }
-    names.iter().map(|name| find(members, name, false).map(Member::name)).collect()
+    let mut nodes = BTreeSet::new();
+    for name in names {
+        nodes.insert(running_member(view, name).await?);
+    }
+    Ok(nodes)
 }
 
 async fn request(servers: &Servers, method: Method, node: &str) -> Result<Done, String> {

@@ -22,7 +22,7 @@ use super::command_line::{Started, json_line, run};
 use super::outsiders::Outsiders;
 use super::plan::{ChangeFlags, Wording, verb};
 use super::table::table;
-use super::view::{note, note_missing};
+use super::view::{View, note, note_missing};
 
 /// What the refusal `DISK_HANGS` means.
 const DISK_HANGS: &str = "its disk hangs; end the drain when the disk answers again";
@@ -100,6 +100,14 @@ pub(super) fn find<'a>(
         )),
         (_, [one]) => Ok(one),
         _ => Err(format!("{} members have this name; name one by its id", named.len())),
+    }
+}
+
+/// The address of the member with this `name`, which must not be down.
+pub(super) async fn running_member(view: &View, name: &str) -> Result<String, String> {
+    match find(view.members(), name, false) {
+        Ok(member) => Ok(member.name()),
+        Err(why) => Outsiders::of(view).await?.check_not_named(name).and(Err(why)),
     }
 }
 
@@ -217,7 +225,7 @@ pub fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
         let view = change_flags.node.view().await?;
         let servers = view.servers();
         let members = view.members();
-        let node = find(members, name, false)?.name();
+        let node = running_member(&view, name).await?;
         if !flags.undo {
             note_missing("the drain can move no messages to", view.missing().await);
         }

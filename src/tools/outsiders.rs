@@ -53,6 +53,17 @@ impl Outsiders {
         self.0.iter().map(|it| it.producer.http_address()).collect()
     }
 
+    /// Fails if one of them has this `name`. A search among the members would suggest another.
+    pub(super) fn check_not_named(&self, name: &str) -> Result<(), String> {
+        let is_named = |it: &NodeProducer| {
+            it.producer.http_address() == name || it.producer.broadcast_address == name
+        };
+        match self.0.iter().any(is_named) {
+            true => Err(format!("{name} is a registered nsqd, and this needs a member")),
+            false => Ok(()),
+        }
+    }
+
     /// Fails if there are any. `what` begins the sentence, as in "the backup leaves out".
     pub(super) fn check_none(&self, what: &str) -> Result<(), String> {
         if self.0.is_empty() {

@@ -166,8 +166,12 @@ impl Kind {
                 "Inspect the message with `grapevine peek -id ID QUEUE`. To limit retries, set \
                  max_attempts in a policy."
             }
-            Self::NoConsumer | Self::NoChannel => {
+            Self::NoConsumer => {
                 "Start a consumer. If nobody needs the messages, run `grapevine delete QUEUE`."
+            }
+            // A deletion would also drop the channels that the topic has at other nodes.
+            Self::NoChannel => {
+                "Start a consumer. If nobody needs the messages, run `grapevine empty QUEUE`."
             }
             Self::NotAsking => {
                 "Check whether the consumers are backing off after failures, and whether their \

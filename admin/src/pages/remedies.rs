@@ -91,7 +91,7 @@ fn for_queue(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
             "Let a consumer finish the message, or make it a dead letter.",
             html! { (message) (unblock(&to, message_id)) },
         ),
-        Kind::NoConsumer | Kind::NoChannel if !trouble.may_be_consumed => (
+        Kind::NoConsumer if !trouble.may_be_consumed => (
             "Start a consumer. If nobody needs the messages, delete the queue.",
             delete(frame, &to, topic, &name),
         ),

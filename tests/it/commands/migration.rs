@@ -45,6 +45,8 @@ fn each_command_covers_a_registered_nsqd_or_names_it_and_fails() {
             "{line}: {done:?}"
         );
     }
+    let drained = run(&member, &format!("drain {}", registered.http()));
+    assert!(drained.stderr.contains("is a registered nsqd"), "{drained:?}");
     for line in ["cancel -yes -contains=x t/c", "retry -yes t/c", "dead list t/c", "backup"] {
         let done = run(&member, line);
         assert!(
@@ -56,9 +58,10 @@ fn each_command_covers_a_registered_nsqd_or_names_it_and_fails() {
 
 #[test]
 fn a_channel_that_is_deleted_at_a_registered_nsqd_too_leaves_the_lookup() {
-    let [member, _registered] = half_migrated();
+    let [member, registered] = half_migrated();
     let deleted = run(&member, "delete -yes t/old");
-    assert_eq!(deleted.code, Some(0), "{deleted:?}");
+    let line = format!("{}: deleted: 1 message dropped", registered.http());
+    assert!(deleted.code == Some(0) && deleted.stdout.contains(&line), "{deleted:?}");
     eventually_ok("the name is gone", || {
         let found = member.get("/lookup?topic=t").json();
         (found["channels"] == json!(["c"])).then_some(()).ok_or(found.to_string())

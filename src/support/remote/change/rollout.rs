@@ -178,8 +178,12 @@ impl<'a> Rollout<'a> {
         self.settled.insert(node.clone());
         match answer {
             Ok(made) => {
-                let waiting = self.counts_at(&node).unwrap_or_default().waiting;
-                self.report.done.push((node, SeekDocument { waiting, ..made }));
+                let SeekDocument { waiting, dropped, .. } =
+                    self.counts_at(&node).unwrap_or_default();
+                // Of nsqd's routes, only that of a seek counts what it drops.
+                let dropped =
+                    if self.request.operation.drops_messages() { dropped } else { made.dropped };
+                self.report.done.push((node, SeekDocument { waiting, dropped, ..made }));
             }
             Err(error) if error.reason == TOPIC_NOT_FOUND => {}
             Err(error) if error.reason == CHANNEL_NOT_FOUND => self.report.lacking.push(error),
