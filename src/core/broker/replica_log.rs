@@ -137,6 +137,11 @@ impl<D: Disk> ReplicaLog<D> {
         }
     }
 
+    /// See [`Log::queue_sync`].
+    pub fn queue_sync(&self) -> bool {
+        self.log.lock().as_ref().is_some_and(Log::queue_sync)
+    }
+
     /// Syncs the records to the device. After a failure, it rewrites those that may be lost.
     ///
     /// # Errors

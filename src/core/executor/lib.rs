@@ -69,6 +69,7 @@ mod small_segments;
 mod state;
 mod stop;
 mod topics;
+mod writes;
 
 pub use acknowledged::{Acknowledged, Waiters};
 pub use background::{BackgroundJob, MEMBERS_PERIOD, UPDATES_PERIOD};
@@ -93,3 +94,4 @@ pub use scrub::{SCRUB_PERIOD, ScrubMetrics};
 pub use settings::{DROP_WAIT, EXCHANGE_PERIOD, Refusal, Request};
 pub use state::ExecutorState;
 pub use stop::{Stop, StopStep};
+pub use writes::PendingWrites;

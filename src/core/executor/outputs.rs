@@ -1,5 +1,5 @@
 //! Carries out the outputs of the replicator. [`Executor::carry_out`] dispatches all of them; those
-//! that read, write, save and remove replicas are done here.
+//! that read, save and remove replicas are done here.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use grapevine_broker::KnownChapter;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Span};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position};
 use tracing::{error, info, warn};
 
 use crate::places::Place;
@@ -17,7 +17,7 @@ impl<H: Host> Executor<'_, H> {
     /// Does a job of [`Replicator::io_batch`](grapevine_replication::Replicator::io_batch).
     pub fn do_job(self, job: Vec<Output>) {
         if matches!(job.first(), Some(Output::Write { .. })) {
-            self.write_all(&job);
+            self.end_writes(self.begin_writes(&job));
         } else {
             for output in job {
                 self.carry_out(output);
@@ -44,7 +44,7 @@ impl<H: Host> Executor<'_, H> {
             Output::SaveProgress { chapter, is_durable } => {
                 self.save_progress(&chapter, is_durable)
             }
-            Output::Write { .. } => self.write_all(&[output]),
+            Output::Write { .. } => self.end_writes(self.begin_writes(&[output])),
             Output::Free { chapter, below, is_final } => self.free(&chapter, below, is_final),
             Output::Fetch { chapter, to, range } => self.fetch(&chapter, to, range),
             Output::Repair { chapter, span, bytes } => self.repair(&chapter, span, &bytes),
@@ -146,77 +146,6 @@ impl<H: Host> Executor<'_, H> {
                 self.places().note_unsynced(chapter);
             }
         }
-    }
-
-    /// Carries out writes to one replica. With `-durability=fsync` one sync follows them all.
-    fn write_all(self, writes: &[Output]) {
-        let Some(chapter) = writes.first().and_then(Output::chapter) else { return };
-        if self.is_beyond_limit(chapter) {
-            // The sender looks for another node. Nothing is wrong with this one.
-            for output in writes {
-                if let Output::Write { from, .. } = *output {
-                    let end = Position::default();
-                    self.answer(Input::Written { chapter, from, end, is_written: false });
-                }
-            }
-            return;
-        }
-        let written = Vec::from_iter(writes.iter().filter_map(|output| {
-            let Output::Write { from, after, span, bytes, .. } = output else { return None };
-            Some((*from, self.write(chapter, *after, *span, bytes)))
-        }));
-        let must_sync = self.host().is_fsync() && written.iter().any(|(_, end)| end.is_ok());
-        let synced = if must_sync {
-            self.place(chapter).and_then(|place| {
-                if let Place::Replica(replica) = &place {
-                    replica.preallocate();
-                }
-                self.sync(chapter, &place)
-            })
-        } else {
-            Ok(())
-        };
-        if let Some(Output::Write { after, .. }) = writes.first()
-            && synced.is_ok()
-        {
-            self.note_replicated_ids(chapter, *after);
-        }
-        for (from, end) in written {
-            let end = synced.as_ref().and(end.as_ref().copied());
-            self.host().report_write(&chapter.topic, end.err());
-            let is_written = end.is_ok();
-            let end = end.unwrap_or_default();
-            self.answer(Input::Written { chapter, from, end, is_written });
-        }
-    }
-
-    /// Writes records into a replica. Returns its end.
-    pub(crate) fn write(
-        self,
-        chapter: &Chapter,
-        after: Position,
-        span: Span,
-        bytes: &[u8],
-    ) -> io::Result<Position> {
-        self.host().check_disk_space()?;
-        let place = self.place(chapter)?;
-        let end = match &place {
-            Place::Replica(replica) => {
-                let repaired = if replica.needs_rewrite() { replica.sync() } else { Ok(()) };
-                let end = repaired.and_then(|()| replica.write(after, span, bytes));
-                self.places().note_unsynced(chapter);
-                end?
-            }
-            Place::Topic(topic) | Place::Forgotten(topic) => {
-                self.append_span(chapter, topic, after, span, bytes)?
-            }
-        };
-        if bytes.is_empty() {
-            // The records are damaged at their sender, and so they are damaged here too. The
-            // replicator must learn that.
-            self.with_log(chapter, &place, |_| Ok(()))?;
-        }
-        Ok(end)
     }
 
     fn save(self, chapter: &Chapter, state: &[u8], version: u64, is_durable: bool) {

@@ -67,6 +67,13 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// files.
     fn sync_replaced(&self, names: &[&str]) -> io::Result<()>;
 
+    /// Puts what was appended to a file into the next write of the shared log, without waiting.
+    /// The first sync of any such file then serves them all. Returns `false` if the file needs a
+    /// sync of its own. No I/O.
+    fn queue_sync(&self, _name: &str) -> bool {
+        false
+    }
+
     /// Closes cached file handles.
     fn close_idle(&self);
 

@@ -161,6 +161,13 @@ impl<D: Disk> SegmentFiles<D> {
         names
     }
 
+    /// The name of the file that the next sync is about, if that is only one.
+    pub(crate) fn only_unsynced(&self) -> Option<String> {
+        let mut lacking = self.segments.iter().rev().take_while(|it| self.device.lacks(it));
+        let last = lacking.next()?;
+        (lacking.next().is_none() && self.overwritten.is_empty()).then(|| last.name())
+    }
+
     /// Replaces the last segments by copies. The first copy may begin in the middle of an old
     /// segment, which then ends there.
     pub(crate) fn replace_end(&mut self, copies: &[Segment]) {

@@ -61,6 +61,8 @@ impl Registry {
 
     /// Lets the topics share their syncs, if publishers wait for those. Call it before they load.
     pub(crate) fn open_shared_log(&self) {
+        // Background syncs do without it. With 100 topics on a slow disk, it tripled the p99 of
+        // publishers who do not wait for syncs.
         if !self.is_fsync() {
             return;
         }

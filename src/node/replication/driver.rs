@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::jobs::{self, run_in_parallel};
-use super::members;
+use super::{members, writes};
 use crate::registry::Registry;
 use crate::replicas::{Locked, Replication};
 
@@ -295,7 +295,14 @@ impl Driver {
     /// Carries out work on the files of several chapters side by side. A device does many syncs in
     /// little more than the time of one.
     async fn carry_out_io_batch(&self, jobs: Vec<Vec<Output>>) {
-        let is_one_write = jobs.len() == 1 && matches!(jobs[0][..], [Output::Write { .. }, ..]);
+        let is_write = |job: &Vec<Output>| matches!(job[..], [Output::Write { .. }, ..]);
+        if self.registry.is_fsync() && jobs.iter().filter(|job| is_write(job)).count() > 1 {
+            let (of_writes, others) = jobs.into_iter().partition(is_write);
+            let others = run_in_parallel(self.detach(others));
+            tokio::join!(others, writes::run(&self.registry, of_writes));
+            return;
+        }
+        let is_one_write = jobs.len() == 1 && is_write(&jobs[0]);
         let mut jobs = self.detach(jobs);
         if let Some(job) = jobs.pop_if(|_| is_one_write)
             && let Err(error) = self.registry.syncs().run(job).await

@@ -10,15 +10,26 @@ use tracing::error;
 
 use crate::registry::Registry;
 
-/// Ends a job, also in a panic. Its topic goes on, if it was blocked for that job.
-struct End<'a> {
-    registry: &'a Registry,
-    topic: TopicName,
+/// A job that has begun. Dropping it ends it, also in a panic. Its topic then goes on, if it was
+/// blocked for that job.
+pub(super) struct Job {
+    registry: Arc<Registry>,
+    topic: Option<TopicName>,
 }
 
-impl Drop for End<'_> {
+impl Job {
+    pub(super) fn new(registry: &Arc<Registry>, topic: Option<TopicName>) -> Self {
+        Self { registry: Arc::clone(registry), topic }
+    }
+
+    pub(super) fn executor(&self) -> Executor<'_, Registry> {
+        self.registry.executor()
+    }
+}
+
+impl Drop for Job {
     fn drop(&mut self) {
-        let Self { registry, topic } = self;
+        let Self { registry, topic: Some(topic) } = self else { return };
         let mut state = registry.replication().lock();
         if state.driver.end_job(topic) && state.core.is_blocked(topic) {
             state.core.unblock_topic(registry.clock().moment(), topic);
@@ -29,12 +40,11 @@ impl Drop for End<'_> {
 
 /// Does a job for `topic` on this thread.
 pub(super) fn run(
-    registry: &Registry,
+    registry: &Arc<Registry>,
     topic: Option<TopicName>,
     work: impl FnOnce(Executor<'_, Registry>),
 ) {
-    let _end = topic.map(|topic| End { registry, topic });
-    work(registry.executor());
+    work(Job::new(registry, topic).executor());
 }
 
 /// The same for any thread.

@@ -13,6 +13,7 @@ mod members;
 mod streams;
 pub(crate) mod supervisor;
 pub(crate) mod upkeep;
+mod writes;
 
 pub(crate) use self::homes::renew_lease;
 pub(crate) use self::streams::accept;

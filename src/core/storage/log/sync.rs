@@ -71,6 +71,13 @@ impl<D: Disk> Log<D> {
         Ok(Some(Syncing { disk, handle, through: self.written }))
     }
 
+    /// Lets the next sync share its write with those of other logs: see [`Disk::queue_sync`]. That
+    /// sync must still follow.
+    pub fn queue_sync(&self) -> bool {
+        let name = self.files.only_unsynced().filter(|_| self.files.device.check().is_ok());
+        name.is_some_and(|name| self.files.disk.queue_sync(&name))
+    }
+
     /// Makes the next syncs cheaper, for a log whose writers wait for each one: keeps its file
     /// longer than its records. Call it before each sync.
     pub fn preallocate(&mut self) {

@@ -188,6 +188,11 @@ impl<D: Disk> Disk for SharedDisk<D> {
         self.inner.sync_replaced(names)
     }
 
+    fn queue_sync(&self, name: &str) -> bool {
+        let Some((log, path)) = self.logged(name) else { return false };
+        log.file(&path).is_some_and(|file| file.begin_shared_sync(log.groups()).is_some())
+    }
+
     fn close_idle(&self) {
         self.inner.close_idle();
     }

@@ -379,3 +379,20 @@ fn each_planted_bug_of_the_shared_log_breaks_that_promise() {
         assert!(plant(Some(bug), run_seeds).is_err(), "{}", bug.id());
     }
 }
+
+#[test]
+fn the_first_sync_serves_all_files_that_were_queued() {
+    let node = Node::new(3);
+    for folder in 0..2 {
+        node.store(folder, b"first");
+        node.append(folder, b" second").unwrap();
+        assert!(node.disk(folder).queue_sync(FILE));
+    }
+    node.append(2, b"new").unwrap();
+    assert!(!node.disk(2).queue_sync(FILE), "a new file needs a sync of its own");
+
+    node.disk(0).sync_handle(&[FILE]).sync().unwrap();
+    node.lose_power(&mut |_| 0);
+    node.write_files();
+    assert_eq!([0, 1].map(|folder| node.content(folder).unwrap()), [b"first second"; 2]);
+}

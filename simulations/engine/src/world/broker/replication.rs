@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use grapevine_broker::Role;
 use grapevine_executor::{
-    DRAIN_PERIOD, EXPORT_PERIOD, Executor, Host as _, MEMBERS_PERIOD, SCRUB_PERIOD, UPDATES_PERIOD,
+    DRAIN_PERIOD, EXPORT_PERIOD, Executor, Host as _, MEMBERS_PERIOD, PendingWrites, SCRUB_PERIOD,
+    UPDATES_PERIOD,
 };
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Leaving, Output, Section};
 use grapevine_storage::SmallFile;
@@ -332,13 +333,24 @@ impl World<'_> {
         index: usize,
         jobs: Vec<Vec<Output>>,
     ) -> Result {
+        let mut unsynced = Vec::new();
         for job in jobs.into_iter().rev() {
-            self.do_job(b, index, job)?;
+            self.do_job(b, index, job, &mut unsynced)?;
+        }
+        for writes in unsynced {
+            self.on_machine(b, index, |machine| Executor::new(machine).end_writes(writes));
         }
         Ok(())
     }
 
-    fn do_job(&mut self, b: &mut Brokers, index: usize, mut job: Vec<Output>) -> Result {
+    /// With `fsync`, it only begins writes, and adds them to `unsynced`.
+    fn do_job(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        mut job: Vec<Output>,
+        unsynced: &mut Vec<PendingWrites>,
+    ) -> Result {
         let Some(first) = job.first() else { return Ok(()) };
         for output in job.iter().map(Output::work) {
             self.note_output(b, index, output);
@@ -357,6 +369,10 @@ impl World<'_> {
                 {
                     self.tell_of_end(index, other);
                 }
+            }
+            Output::Write { .. } if self.on_machine(b, index, |it| it.is_fsync()) == Some(true) => {
+                unsynced
+                    .extend(self.on_machine(b, index, |it| Executor::new(it).begin_writes(&job)));
             }
             _ => {
                 let promotion =
