@@ -397,6 +397,10 @@ impl WorkerLedger {
             let job = self.jobs.entry((number, channel)).or_default();
             job.has_ended = false;
             job.returned_at = Some(now);
+            // Two nodes with the same id bits may each return a letter of the job under one id.
+            if job.returned_ids.contains(&id) {
+                self.shared_ids.insert(id);
+            }
             job.returned_ids.push(id);
             // A node with the same id bits may have given this id to the original.
             if job.histories.remove(&id).is_some() {
