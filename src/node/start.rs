@@ -265,7 +265,7 @@ fn serve_http(
         tasks.spawn(http::serve(listener, Some(tls), Arc::clone(node), stopped.clone()));
     }
     if let Some(url) = admin_url(node) {
-        info!(url, "web admin: listening");
+        info!(url, "the web admin is at this address");
     }
     if let Some(port) = listeners.lookup_http.take() {
         let tls = tls.filter(|_| node.options.tls_required == TlsRequired::Yes);
