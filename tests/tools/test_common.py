@@ -80,7 +80,7 @@ def test_an_unknown_flag_is_named_and_ends_it_with_2(run, name):
         ("nsq_tail", "-print-topic=perhaps"),
         ("nsq_stat", "-interval=5"),
         ("nsq_stat", "-count=x"),
-        ("nsq_to_file", "-rotate-size=1k"),
+        ("nsq_to_file", "-rotate-size=1x"),
         ("nsq_to_file", "-sync-interval=fast"),
         ("nsq_to_http", "-sample=half"),
         ("nsq_to_nsq", "-max-in-flight=1.5"),
