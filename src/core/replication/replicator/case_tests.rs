@@ -595,6 +595,28 @@ fn finish(core: &mut Replicator, chapter: &Chapter, records: std::ops::Range<u64
 }
 
 #[test]
+fn a_primary_saves_a_new_replica_before_it_sends_records_there() {
+    let rule_holds = || {
+        let Pair { mut writer, chapter, .. } = Pair::new();
+        writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(3) });
+        let mut is_saved = false;
+        while let Some(output) = writer.poll().map(Output::into_work) {
+            match output {
+                Output::Save { state, version, .. } => {
+                    let state = ChapterState::decode(&state).unwrap();
+                    is_saved = state.replica_nodes.contains(&REPLICA);
+                    writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: true });
+                }
+                Output::Read { to: REPLICA, .. } => return is_saved,
+                _ => {}
+            }
+        }
+        panic!("no records are sent")
+    };
+    check(rule_holds, Mutant::SavesNewReplicaLate);
+}
+
+#[test]
 fn a_replica_stays_while_only_it_knows_what_is_finished() {
     let rule_holds = || {
         let mut pair = Pair::with_records(3);
