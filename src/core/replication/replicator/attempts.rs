@@ -67,13 +67,13 @@ impl Replicator {
 
     /// Release 0.5.0 would replace its own attempts with a replica's, although they may be newer.
     fn merges_attempts(&self, node: NodeId) -> bool {
+        mutant!(FailoverGetsNoAttemptsFromReplicas, return false);
         self.streams.get(&node).is_some_and(|it| it.revision >= JOBS_REVISION)
     }
 
     /// Sends all attempts to a node that takes a chapter over, before it gets the answer that it
     /// waits for. It may be a home that has had no replica, or may have been away.
     pub(super) fn offer_attempts(&mut self, to: NodeId, chapter: &Chapter) {
-        mutant!(FailoverGetsNoAttemptsFromReplicas, return);
         let takes_them = self.merges_attempts(to);
         let replica = self.replicas.get_mut(chapter).filter(|_| takes_them);
         if replica.is_some_and(|it| it.begins_offer_of_attempts(to)) {
