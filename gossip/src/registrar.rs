@@ -40,7 +40,7 @@ pub(crate) struct Producers {
     seen: BTreeMap<ProducerId, (Moment, bool)>,
     /// The number of refused registrations, for each nsqd that has any.
     refused: BTreeMap<ProducerId, usize>,
-    /// Their registrations whose names the cluster has deleted.
+    /// The registrations of these nsqds for topics and channels that the cluster has deleted.
     deleted: BTreeSet<Key>,
     /// Silence after which one is hidden (`--inactive-producer-timeout`).
     inactive_after: Duration,

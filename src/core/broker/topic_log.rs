@@ -139,7 +139,7 @@ impl<D: Disk> TopicLog<D> {
 /// All logs of a topic.
 pub(crate) struct TopicLogs<D: Disk> {
     pub(crate) own: TopicLog<D>,
-    /// Boxed, because a map has room for eleven from the start, and most topics have one or two.
+    /// Boxed, because a map allocates eleven entries at once. Most topics have one or two logs.
     others: BTreeMap<LogId, Box<TopicLog<D>>>,
     by_name: BTreeMap<ChapterName, LogId>,
 }
