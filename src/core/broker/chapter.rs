@@ -179,6 +179,7 @@ impl ChapterInfo {
     ) {
         let Some(retained_from) = self.retained_from.filter(|_| self.role == Role::Primary) else {
             // No other node has what is finished, so the replay ends with this node's delivery.
+            // A finished chapter is not handed over, so there a drain waits for the consumers.
             return self.replays.skip(mark);
         };
 

@@ -444,6 +444,15 @@ impl WorkerLedger {
         })
     }
 
+    /// The longest backoff of a replayed job that cannot move. Without a retention, no other node
+    /// has such a job if the rest of its chapter is finished.
+    pub(crate) fn backoff_of_local_replays(&self) -> Duration {
+        let stays = self.requests.has_replay()
+            && self.policies.iter().any(|rules| rules.retention.is_none());
+        let backoffs = self.policies.iter().filter_map(|rules| rules.backoff).filter(|_| stays);
+        backoffs.filter_map(|it| it.delays().max()).max().unwrap_or_default()
+    }
+
     /// Whether `message_ttl` or `drop_oldest` may drop a job. They spare one that was requeued, or
     /// returned from the dead letters.
     fn may_expire(&self, job: &Job) -> bool {

@@ -90,6 +90,11 @@ impl Requests {
             .any(|it| matches!(it.effect, Effect::Replay { .. }) && on_its_way.contains(&it.at))
     }
 
+    /// Whether any channel has had a replay.
+    pub(super) fn has_replay(&self) -> bool {
+        self.0.iter().any(|it| matches!(it.effect, Effect::Replay { .. }))
+    }
+
     /// Whether a channel may have been paused after `since`.
     pub(super) fn may_pause(&self, channel: u32, since: u64) -> bool {
         self.of(channel).any(|made| match made.effect {
