@@ -19,6 +19,7 @@ fn topics(node: &Nsqd) -> Value {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for /proc")]
 fn bench_measures_two_servers_and_leaves_no_topic_behind() {
     let first = Nsqd::start(&[]);
     let second = Nsqd::start(&[]);

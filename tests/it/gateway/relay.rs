@@ -138,6 +138,7 @@ fn relayed_publishes_are_answered_before_the_commands_after_them() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_failed_sync_is_no_reason_to_publish_at_another_node() {
     let other = Nsqd::start(&[]);
     let trouble = Trouble::new("SYNCS_FAIL");

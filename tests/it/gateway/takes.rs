@@ -133,6 +133,7 @@ fn a_node_takes_nothing_for_a_gateway_that_has_given_up() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_take_serves_other_nodes_while_the_own_disk_hangs() {
     let disk = crate::support::Trouble::new("HANGS=\".seg\"");
     let near = disk.node();

@@ -143,6 +143,7 @@ fn with_replicas_an_ephemeral_channel_keeps_what_others_have_finished() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_step_of_the_clock_ends_delays_and_expires_nothing_also_after_a_restart() {
     let clock = Trouble::new("CLOCK_AHEAD=7200");
     let mut node = clock.node();

@@ -83,6 +83,7 @@ impl Statsd {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for /proc")]
 fn the_first_report_comes_an_interval_after_the_start_with_latencies_in_nanoseconds() {
     let start = Instant::now();
     let mut statsd = Statsd::listen("127.0.0.1:0");
@@ -144,6 +145,7 @@ fn what_is_ephemeral_can_be_left_out() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for /proc")]
 fn the_datagrams_of_a_report_are_spread_over_its_interval_but_not_when_the_node_stops() {
     let mut statsd = Statsd::listen("127.0.0.1:0");
     let interval = Duration::from_secs(10);
@@ -166,6 +168,7 @@ fn the_datagrams_of_a_report_are_spread_over_its_interval_but_not_when_the_node_
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for /proc")]
 fn statsd_that_is_not_there_is_one_warning_and_is_found_when_it_comes() {
     let port = Port::reserve();
     let address = port.address();

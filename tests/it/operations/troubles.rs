@@ -227,6 +227,7 @@ fn a_worker_that_polls_is_no_trouble() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_full_disk_is_named() {
     let disk = Trouble::new("DISK_FULL");
     let node = disk.node();
@@ -354,6 +355,7 @@ fn nodes_with_different_profiles_are_one_cluster() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_wrong_clock_is_named() {
     let first = Nsqd::start(&[]);
     let clock = Trouble::new("CLOCK_AHEAD=90");

@@ -42,6 +42,7 @@ fn send_from_each(publishers: &mut [RawClient], topic: &str, round: usize) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for /proc")]
 fn many_publishers_need_no_threads_and_keep_their_order() {
     const ROUNDS: usize = 20;
     let node = Nsqd::start(&[]);
@@ -66,6 +67,7 @@ fn many_publishers_need_no_threads_and_keep_their_order() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD and /proc")]
 fn clients_of_a_topic_whose_disk_hangs_wait_without_threads() {
     let disk = Trouble::new("HANGS=\".seg\"");
     let node = disk.node();
@@ -95,6 +97,7 @@ fn clients_of_a_topic_whose_disk_hangs_wait_without_threads() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn each_of_many_publishers_hears_whether_a_full_queue_took_its_message() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let file = folder.path().join("policies.toml");
@@ -114,6 +117,7 @@ fn each_of_many_publishers_hears_whether_a_full_queue_took_its_message() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for /proc")]
 fn a_node_has_no_transparent_huge_pages() {
     assert_eq!(status(&Nsqd::start(&[]), "THP_enabled"), 0);
 }

@@ -135,6 +135,7 @@ fn mem_queue_size_limits_what_is_ephemeral_and_splits_depth_and_nothing_else() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for /proc")]
 fn memory_in_stats_has_the_keys_of_go_s_collector_and_one_value() {
     let node = Nsqd::start(&[]);
     let mut memory = node.get("/stats?format=json").json()["memory"].take();

@@ -143,6 +143,7 @@ fn a_return_of_dead_letters_keeps_a_damaged_one_for_the_absent_node_that_has_it(
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn no_file_is_replaced_by_one_that_is_not_synced() {
     let trouble = Trouble::new("WATCHES_RENAMES");
     let mut node = trouble.node_with(&["-replicas=2"]);

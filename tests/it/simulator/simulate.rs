@@ -121,7 +121,7 @@ fn a_failure_is_told_though_nothing_can_be_written() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for /dev/full")]
 fn words_that_did_not_get_out_are_no_success() {
     for (words, code) in [(&["list"][..], 2), (&["run", "partition-5", "--json"], 2)] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_grapevine"));

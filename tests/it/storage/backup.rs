@@ -179,6 +179,7 @@ fn a_backup_brings_back_no_part_of_a_topic_that_is_deleted_meanwhile() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn one_backup_delivers_its_messages_and_replicas_also_after_forget_after() {
     let mut cluster = Cluster::with(2, &[&REPLICAS[..], &["-min-replicas=2"]].concat());
     let mut bodies = Vec::new();
@@ -261,6 +262,7 @@ fn a_backup_stays_as_it_is_while_its_node_goes_on() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_full_disk_gets_a_clear_error_and_keeps_only_the_last_backup() {
     let full = Trouble::new("DISK_FULL");
     let node = full.node();
@@ -279,6 +281,7 @@ fn a_full_disk_gets_a_clear_error_and_keeps_only_the_last_backup() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_slow_backup_holds_up_no_publisher_and_a_crash_leaves_nothing_of_it() {
     let slow = Trouble::new("HANGS=\"backup.new.tmp\"");
     let mut node = slow.node();

@@ -36,6 +36,7 @@ fn has_hanging_save(node: &Nsqd, topic: &str) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn with_machine_no_publish_waits_for_a_sync_not_even_the_first_of_a_chapter() {
     let disk = Trouble::new("ALL_SYNCS_HANG");
     let cluster = three_nodes(&disk, &["-safety=machine", NO_FAILOVER]);
@@ -65,6 +66,7 @@ fn with_machine_no_publish_waits_for_a_sync_not_even_the_first_of_a_chapter() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn with_fsync_a_connection_syncs_all_its_topics_at_once_and_reads_on() {
     let disk = Trouble::new("ALL_SYNCS_HANG");
     let node = disk.node_with(&["-durability=fsync"]);
@@ -103,6 +105,7 @@ fn with_fsync_a_connection_syncs_all_its_topics_at_once_and_reads_on() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn publishers_go_on_while_a_consumer_that_catches_up_waits_for_the_disk() {
     let disk = Trouble::new("READS_HANG");
     let mut node = disk.node();

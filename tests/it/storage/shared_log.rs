@@ -90,6 +90,7 @@ fn a_backup_is_whole_without_the_shared_log() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_write_of_the_shared_log_that_hangs_holds_up_only_its_own_topic() {
     let disk = Trouble::new("HANGS=\"shared-log\"");
     let node = disk.node_with(&FSYNC);

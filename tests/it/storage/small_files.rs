@@ -234,6 +234,7 @@ fn a_table_of_stopped_nodes_that_cannot_be_parsed_is_fetched_again() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_drain_that_began_on_a_full_disk_is_saved_once_there_is_space() {
     let disk = Trouble::new("DISK_FULL");
     let mut node = disk.node();
@@ -253,6 +254,7 @@ fn a_drain_that_began_on_a_full_disk_is_saved_once_there_is_space() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_drain_that_began_and_ended_on_a_full_disk_does_not_come_back() {
     let disk = Trouble::new("DISK_FULL");
     let mut node = disk.node();
@@ -265,6 +267,7 @@ fn a_drain_that_began_and_ended_on_a_full_disk_does_not_come_back() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_step_of_the_clock_is_saved_once_the_disk_works_again() {
     let clock = Trouble::new("CLOCK_AHEAD=7200");
     let node = clock.node();

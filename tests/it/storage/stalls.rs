@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::support::{Nsqd, Trouble, command, eventually, for_a_while, get};
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
     let disk = Trouble::new("HANGS=\"/hangs\"");
     let node = disk.node();
@@ -42,6 +43,7 @@ fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn the_first_scrape_has_the_series_of_a_topic_whose_files_hang() {
     let disk = Trouble::new("HANGS=\".seg\"");
     let node = disk.node();
@@ -60,6 +62,7 @@ fn the_first_scrape_has_the_series_of_a_topic_whose_files_hang() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_publisher_gets_heartbeats_when_a_fast_device_stops_syncing() {
     let disk = Trouble::new("SYNCS_HANG");
     let node = disk.node_with(&["-durability=fsync"]);
@@ -124,18 +127,21 @@ fn assert_other_topic_goes_on(hangs_at_writer: bool, durability: &str) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_write_that_hangs_at_the_primary_holds_up_no_other_topic() {
     assert_other_topic_goes_on(true, "-durability=os");
     assert_other_topic_goes_on(true, "-durability=fsync");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_write_that_hangs_at_a_replica_holds_up_no_other_topic() {
     assert_other_topic_goes_on(false, "-durability=os");
     assert_other_topic_goes_on(false, "-durability=fsync");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_topic_leaves_a_replica_whose_write_hangs_for_a_third_node() {
     let flags = ["-replicas=2", "-min-replicas=2", "-takeover-after=10m"];
     let disk = Trouble::new("HANGS=\"/hangs\"");
@@ -161,6 +167,7 @@ fn a_topic_leaves_a_replica_whose_write_hangs_for_a_third_node() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_topic_that_hangs_after_its_backlog_was_handed_over_holds_up_no_other() {
     let flags = ["-replicas=2", "-min-replicas=2", "-takeover-after=10m"];
     let disk = Trouble::new("HANGS=\"/hangs\"");

@@ -269,6 +269,7 @@ fn only_the_disk_of_the_home_counts_and_no_gateway_looks_for_another() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_failed_sync_at_the_home_gets_no_ok() {
     let trouble = Trouble::new("SYNCS_FAIL");
     let mut homed = Homed::around("", |policy| trouble.node_with(&[policy, "-durability=fsync"]));
@@ -409,6 +410,7 @@ fn with_more_topics(homed: &mut Homed, flags: &[&str]) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn publishes_to_several_topics_are_on_their_way_to_the_homes_at_once() {
     let disk = Trouble::new("ALL_SYNCS_HANG");
     let mut homed = Homed::around("", |policy| disk.node_with(&["-durability=fsync", policy]));

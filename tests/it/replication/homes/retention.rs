@@ -60,6 +60,7 @@ fn a_replay_goes_on_at_the_next_home() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_write_that_fails_at_a_replica_does_not_end_the_retention() {
     let disk = Trouble::new("DISK_FULL");
     let flags = ["-replicas=2", "-takeover-after=1s"];
@@ -104,6 +105,7 @@ fn messages_that_replicas_have_retained_before_the_topic_had_a_home_move_with_it
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_home_whose_disk_becomes_full_moves_with_its_retained_messages() {
     let disk = Trouble::new("DISK_FULL");
     let flags = ["-replicas=2", "-takeover-after=1h"];

@@ -28,6 +28,7 @@ fn next_messages(node: &Nsqd, count: usize) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_home_whose_disk_hangs_is_replaced_and_takes_part_again_afterwards() {
     let disk = Trouble::new("HANGS=\".seg\"");
     let homed = with_trouble_at_home(&disk);
@@ -55,6 +56,7 @@ fn a_home_whose_disk_hangs_is_replaced_and_takes_part_again_afterwards() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_home_whose_disk_is_full_moves() {
     let disk = Trouble::new("DISK_FULL");
     let homed = with_trouble_at_home(&disk);
@@ -66,6 +68,7 @@ fn a_home_whose_disk_is_full_moves() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn publishers_that_wait_at_a_home_whose_disk_hangs_lose_their_connections() {
     let disk = Trouble::new("HANGS=\".seg\"");
     let homed = with_trouble_at_home(&disk);
@@ -82,6 +85,7 @@ fn publishers_that_wait_at_a_home_whose_disk_hangs_lose_their_connections() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn consumers_of_a_home_whose_disk_hangs_are_sent_to_other_nodes() {
     let disk = Trouble::new("HANGS=\".seg\"");
     let homed = with_trouble_at_home(&disk);
@@ -98,6 +102,7 @@ fn consumers_of_a_home_whose_disk_hangs_are_sent_to_other_nodes() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn a_node_whose_disk_answers_again_does_not_deliver_what_others_have_finished() {
     let disk = Trouble::new("HANGS=\".seg\"");
     let sick = disk.node_with(&FLAGS);
@@ -121,6 +126,7 @@ fn a_node_whose_disk_answers_again_does_not_deliver_what_others_have_finished() 
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for LD_PRELOAD")]
 fn the_gateway_of_a_home_whose_disk_hangs_serves_its_clients_from_the_next_home() {
     let disk = Trouble::new("HANGS=\".seg\"");
     let gateway = GatewayPorts::new();
