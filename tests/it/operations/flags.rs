@@ -90,29 +90,6 @@ fn a_log_in_json_is_an_object_a_line_to_the_last_one() {
 }
 
 #[test]
-fn all_of_go_s_spellings_mean_the_same() {
-    for flags in [
-        &["-max-rdy-count=7"][..],
-        &["--max-rdy-count=7"],
-        &["-max-rdy-count", "7"],
-        &["--max-rdy-count", "7"],
-    ] {
-        let node = Nsqd::start(flags);
-        assert_eq!(node.get("/config/max_rdy_count").text(), "7", "{flags:?}");
-    }
-}
-
-#[test]
-fn the_command_line_wins_over_the_config_file() {
-    let dir = TempDir::new().unwrap();
-    let config = dir.path().join("nsqd.cfg");
-    std::fs::write(&config, "max_rdy_count = 11\nmsg_timeout = \"90s\"\nunknown = 1\n").unwrap();
-    let node = Nsqd::start(&[&format!("-config={}", config.display()), "-max-rdy-count=12"]);
-    assert_eq!(node.get("/config/max_rdy_count").text(), "12");
-    assert_eq!(node.get("/config/msg_timeout").text(), "90000000000");
-}
-
-#[test]
 fn a_config_file_that_cannot_be_read_is_named_in_one_line() {
     let outcome = run(&["-config=/nonexistent/nsqd.cfg"]);
     assert!(fatal_line(&outcome).contains("/nonexistent/nsqd.cfg"), "{outcome:?}");

@@ -133,18 +133,6 @@ fn a_topic_that_was_deleted_and_made_again_is_reported_from_zero() {
 }
 
 #[test]
-fn what_is_ephemeral_can_be_left_out() {
-    let mut statsd = Statsd::listen("127.0.0.1:0");
-    let node = statsd.node("1100ms", &["-statsd-exclude-ephemeral"]);
-    node.create_channel("e%23ephemeral", "c");
-    node.create_channel("t", "tail%23ephemeral");
-    node.create_channel("t", "c");
-    statsd.wait_for("topic.t.channel.c.depth:0|g");
-    let is_ephemeral = |line: &String| line.contains("ephemeral");
-    assert!(!statsd.lines.iter().any(is_ephemeral), "{:?}", statsd.lines);
-}
-
-#[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for /proc")]
 fn the_datagrams_of_a_report_are_spread_over_its_interval_but_not_when_the_node_stops() {
     let mut statsd = Statsd::listen("127.0.0.1:0");

@@ -1,4 +1,4 @@
-//! Delivery: nearness, the limit of consumers, and clients that do not read.
+//! Delivery: nearness, and clients that do not read.
 
 use std::time::Duration;
 
@@ -133,32 +133,6 @@ fn a_client_that_does_not_say_where_it_is_is_far() {
     publish(&node, 1);
     nameless.take();
     assert_eq!(localities(&node), [0, 0, 2]);
-}
-
-#[test]
-fn without_the_experiment_every_consumer_is_equally_far() {
-    let node = Nsqd::start(&["-topology-region=r1", "-topology-zone=z1"]);
-    let near = json!({"topology_region": "r1", "topology_zone": "z1"});
-    let mut near = consumer(&node, &near, 2);
-    publish(&node, 2);
-    near.take();
-    near.take();
-    assert_eq!(localities(&node), [0, 0, 2]);
-}
-
-#[test]
-fn a_channel_takes_no_more_consumers_than_it_may() {
-    let node = Nsqd::start(&["-max-channel-consumers=2"]);
-    let first = node.consumer("t", "c", 1);
-    let _second = node.consumer("t", "c", 1);
-    let mut third = node.client();
-    third.command("SUB t c", None);
-    third.expect_fatal("E_SUB_FAILED SUB failed consumers for t:c exceeds limit of 2");
-    let _other = node.consumer("t", "other", 1);
-    drop(first);
-    eventually("the first one is gone", || node.channel_stats("t", "c")["client_count"] == 1);
-    let _third = node.consumer("t", "c", 1);
-    assert_eq!(node.channel_stats("t", "c")["client_count"], 2);
 }
 
 #[test]

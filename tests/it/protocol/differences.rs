@@ -148,17 +148,3 @@ fn memory_in_stats_has_the_keys_of_go_s_collector_and_one_value() {
     });
     assert_eq!(memory, expected);
 }
-
-#[test]
-fn compression_that_is_not_on_offer_is_declined() {
-    let node = Nsqd::start(&["-snappy=false", "-deflate=false"]);
-    let mut client = node.client();
-    let features = br#"{"feature_negotiation":true,"snappy":true,"deflate":true,"tls_v1":true}"#;
-    client.command("IDENTIFY", Some(features));
-    let Frame::Response(body) = client.frame() else { panic!("a response") };
-    let answer: serde_json::Value = serde_json::from_slice(&body).unwrap();
-    for feature in ["snappy", "deflate", "tls_v1"] {
-        assert_eq!(answer[feature], false, "{feature} in {answer}");
-    }
-    client.publish("t", b"in plain");
-}

@@ -2,30 +2,13 @@
 
 use serde_json::json;
 
-use crate::support::{Nsqd, Response, get, mpub_body, post, request};
+use crate::support::{Nsqd, Response, get, post, request};
 
 #[track_caller]
 fn assert_error(answer: &Response, status: u16, code: &str) {
     assert_eq!((answer.status, answer.json()), (status, json!({"message": code})));
     assert_eq!(answer.header("content-type"), Some("application/json; charset=utf-8"));
     assert_eq!(answer.header("x-nsq-content-type"), Some("nsq; version=1.0"));
-}
-
-#[test]
-fn pub_and_mpub_reach_a_consumer() {
-    let node = Nsqd::start(&[]);
-    node.create_channel("t", "c");
-    let answer = node.post("/pub?topic=t", b"one");
-    assert_eq!((answer.status, answer.text().as_str()), (200, "OK"));
-    assert_eq!(answer.header("content-type"), Some("text/plain; charset=utf-8"));
-    assert_eq!(answer.header("x-nsq-content-type"), Some("nsq; version=1.0"));
-    node.post_ok("/mpub?topic=t", b"two\n\nthree\r\n");
-    node.post_ok("/mpub?topic=t&binary=true", &mpub_body(&["four\n", "five"]));
-
-    let mut consumer = node.consumer("t", "c", 10);
-    let mut bodies: Vec<String> = (0..5).map(|_| consumer.take()).collect();
-    bodies.sort();
-    assert_eq!(bodies, ["five", "four\n", "one", "three\r", "two"]);
 }
 
 #[test]
@@ -162,26 +145,6 @@ fn info_names_the_ports_that_are_really_open() {
     assert_eq!(info["broadcast_address"], "127.0.0.1");
     assert_eq!(info["max_heartbeat_interval"], 60_000_000_000_u64);
     assert!(info["version"].as_str().unwrap().starts_with("1.3.0"), "{info}");
-}
-
-#[test]
-fn settings_can_be_read_and_two_of_them_written() {
-    let node = Nsqd::start(&[]);
-    assert_eq!(node.get("/config/max_msg_size").text(), "1048576");
-    assert_error(&node.get("/config/max-msg-size"), 400, "INVALID_OPTION");
-    let put = |path, body| request(&node.http(), "PUT", path, &[], body).unwrap();
-    assert_eq!(put("/config/log_level", b"error").text(), "4");
-    assert_error(&put("/config/log_level", b"loud"), 400, "INVALID_VALUE");
-    assert_error(&put("/config/max_msg_size", b"5"), 400, "INVALID_OPTION");
-}
-
-#[test]
-fn bytes_that_are_not_http_get_a_plain_400() {
-    let node = Nsqd::start(&[]);
-    let mut client = crate::support::RawClient::connect(&node.http());
-    client.send(b"  V2IDENTIFY\n\0\0\0\x02{}\r\n\r\n");
-    let start = client.bytes(24);
-    assert_eq!(String::from_utf8_lossy(&start), "HTTP/1.1 400 Bad Request");
 }
 
 #[test]

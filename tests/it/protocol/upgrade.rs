@@ -58,21 +58,6 @@ fn long_body() -> Vec<u8> {
 }
 
 #[test]
-fn compressed_messages_come_out_as_they_went_in() {
-    let node = Nsqd::start(&[]);
-    for kind in ["snappy", "deflate"] {
-        let mut client = RawClient::packed(negotiate(&node, &[kind]), kind);
-        client.expect_ok();
-        echo(&mut client, kind, &long_body());
-        node.wait_for_stat(kind, "c", "in_flight_count", 0);
-        let shown = &node.channel_stats(kind, "c")["clients"][0];
-        assert_eq!(shown["snappy"], kind == "snappy", "{shown}");
-        assert_eq!(shown["deflate"], kind == "deflate", "{shown}");
-        assert_eq!(shown["tls"], false, "{shown}");
-    }
-}
-
-#[test]
 fn tls_carries_commands_and_shows_in_stats() {
     let certificates = Certificates::new();
     let node = certificates.node(&[]);

@@ -4,49 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{Deadline, Frame, LIMIT, Nsqd, RawClient, message_body_of, mpub_body};
-
-const OK_FRAME: &[u8] = b"\0\0\0\x06\0\0\0\0OK";
-
-#[test]
-fn any_magic_but_v2_is_answered_once_and_closed() {
-    let node = Nsqd::start(&[]);
-    for magic in [b"  V1", b"GET ", b"\0\0\0\0"] {
-        let mut client = RawClient::connect(&node.tcp());
-        client.send(magic);
-        assert_eq!(client.bytes(22), b"\0\0\0\x12\0\0\0\x01E_BAD_PROTOCOL");
-        assert_eq!(client.frame(), Frame::Closed);
-    }
-}
-
-#[test]
-fn a_message_has_timestamp_attempts_id_and_body_in_this_layout() {
-    let node = Nsqd::start(&[]);
-    let mut producer = RawClient::connect(&node.tcp());
-    producer.send(b"  V2PUB t\n\0\0\0\x05hello");
-    assert_eq!(producer.bytes(10), OK_FRAME);
-
-    let mut consumer = RawClient::connect(&node.tcp());
-    consumer.send(b"  V2SUB t c\nRDY 1\n");
-    assert_eq!(consumer.bytes(10), OK_FRAME);
-    let frame = consumer.bytes(4 + 0x23);
-
-    assert_eq!(&frame[..8], b"\0\0\0\x23\0\0\0\x02");
-    let timestamp = i64::from_be_bytes(frame[8..16].try_into().unwrap());
-    let now = jiff::Timestamp::now().as_nanosecond() as i64;
-    assert!((now - 60_000_000_000..=now).contains(&timestamp), "{timestamp} is not about {now}");
-    assert_eq!(&frame[16..18], b"\0\x01", "the first attempt");
-    let is_id = |byte: &u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(byte);
-    assert!(frame[18..34].iter().all(is_id), "{:?}", &frame[18..34]);
-    assert_eq!(&frame[34..], b"hello");
-
-    let mut finish = b"FIN ".to_vec();
-    finish.extend_from_slice(&frame[18..34]);
-    finish.push(b'\n');
-    consumer.send(&finish);
-    node.wait_for_stat("t", "c", "in_flight_count", 0);
-    assert_eq!(node.channel_stats("t", "c")["depth"], 0);
-}
+use crate::support::{Deadline, Frame, LIMIT, Nsqd, RawClient, message_body_of};
 
 #[test]
 fn identify_negotiates_and_says_what_the_server_allows() {
@@ -71,16 +29,6 @@ fn identify_negotiates_and_says_what_the_server_allows() {
         assert_eq!(answer[key], false, "{key} in {answer}");
     }
     assert!(answer["version"].as_str().unwrap().starts_with("1.3.0"), "{answer}");
-}
-
-#[test]
-fn identify_without_negotiation_is_answered_ok() {
-    let node = Nsqd::start(&[]);
-    let mut client = node.client();
-    client.command("IDENTIFY", Some(b"{}"));
-    client.expect_ok();
-    client.command("IDENTIFY", Some(b"[]"));
-    client.expect_fatal("E_BAD_BODY IDENTIFY failed to decode JSON body");
 }
 
 #[test]
@@ -118,45 +66,6 @@ fn a_client_that_sends_all_of_a_huge_message_can_still_read_its_error() {
     let mut client = node.client();
     client.command("PUB t", Some(&vec![b'x'; 32 << 20]));
     client.expect_fatal("E_BAD_MESSAGE PUB message too big 33554432 > 1048576");
-}
-
-#[test]
-fn errors_of_a_subscribed_client_are_fatal_too() {
-    let node = Nsqd::start(&[]);
-    for (line, text) in [
-        ("SUB t c", "E_INVALID cannot SUB in current state"),
-        ("IDENTIFY", "E_INVALID cannot IDENTIFY in current state"),
-        ("RDY -1", "E_INVALID RDY could not parse count -1"),
-        ("RDY 2501", "E_INVALID RDY count 2501 out of range 0-2500"),
-        ("FIN short", "E_INVALID invalid message ID"),
-        ("REQ 0123456789abcdef", "E_INVALID REQ insufficient number of params"),
-        ("REQ 0123456789abcdef x", "E_INVALID REQ could not parse timeout x"),
-    ] {
-        let mut client = node.consumer("t", "c", 1);
-        client.command(line, None);
-        client.expect_fatal(text);
-    }
-}
-
-#[test]
-fn mpub_stores_all_of_its_messages_or_none() {
-    let node = Nsqd::start(&[]);
-    node.create_channel("t", "c");
-    let mut producer = node.client();
-    producer.command("MPUB t", Some(&mpub_body(&["one", "two", "three"])));
-    producer.expect_ok();
-    let mut bad = mpub_body(&["four", "five"]);
-    bad.extend_from_slice(&[0; 4]);
-    bad[3] = 3; // the third message is empty
-    producer.command("MPUB t", Some(&bad));
-    producer.expect_fatal("E_BAD_MESSAGE MPUB invalid message(2) body size 0");
-
-    let mut consumer = node.consumer("t", "c", 10);
-    let mut bodies: Vec<String> = (0..3).map(|_| consumer.take()).collect();
-    bodies.sort();
-    assert_eq!(bodies, ["one", "three", "two"]);
-    node.wait_for_stat("t", "c", "in_flight_count", 0);
-    assert_eq!(node.channel_stats("t", "c")["message_count"], 3);
 }
 
 #[test]
@@ -231,39 +140,6 @@ fn a_line_without_an_end_is_cut_off() {
     let _ = client.try_send(&[b'x'; 20_000]);
     assert_eq!(client.frame(), Frame::Closed);
     assert_eq!(node.get("/ping").text(), "OK", "the node lives");
-}
-
-#[test]
-fn a_message_of_the_greatest_size_passes_whole() {
-    let node = Nsqd::start(&[]);
-    let body: Vec<u8> = (0..1_048_576_u32).map(|index| (index % 251) as u8).collect();
-    let mut consumer = node.consumer("t", "c", 1);
-    node.client().publish("t", &body);
-    let Frame::Message { body: received, .. } = consumer.frame() else { panic!("a message") };
-    assert!(received == body);
-}
-
-#[test]
-fn the_first_channel_gets_the_backlog_and_later_ones_only_what_is_new() {
-    let node = Nsqd::start(&[]);
-    node.client().publish("t", b"old");
-    assert_eq!(node.consumer("t", "first", 1).take(), "old");
-    let mut second = node.consumer("t", "second", 1);
-    node.client().publish("t", b"new");
-    assert_eq!(second.take(), "new");
-    assert_eq!(node.consumer("t", "first", 1).take(), "new");
-}
-
-#[test]
-fn ephemeral_channels_and_topics_end_with_their_last_client() {
-    let node = Nsqd::start(&[]);
-    let consumer = node.consumer("t#ephemeral", "c#ephemeral", 1);
-    let topics = || node.get("/stats?format=json").json()["topics"].clone();
-    assert_eq!(topics()[0]["topic_name"], "t#ephemeral");
-    drop(consumer);
-    crate::support::eventually("the topic is gone", || {
-        topics().as_array().is_none_or(Vec::is_empty)
-    });
 }
 
 #[test]

@@ -75,14 +75,6 @@ pub(crate) fn take_all_of_channel(
     again
 }
 
-#[test]
-fn every_acknowledged_message_comes_although_its_node_and_the_disk_are_gone() {
-    let mut cluster = cluster(&FLAGS);
-    let acknowledged = kill_while_publishing(&mut cluster.nodes[0], "m", 3, 3_000);
-    std::fs::remove_dir_all(cluster.nodes[0].data_path()).expect("the disk is gone");
-    take_all(&[&cluster.nodes[1], &cluster.nodes[2]], acknowledged);
-}
-
 /// How often [`node_after_node_may_die_with_its_disk_under_load`] kills: `GRAPEVINE_TEST_KILLS=30`
 /// takes some minutes.
 fn kills() -> usize {

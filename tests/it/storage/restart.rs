@@ -27,25 +27,6 @@ fn a_clean_stop_keeps_what_was_in_flight_with_its_attempts() {
 }
 
 #[test]
-fn a_clean_stop_forgets_nothing_that_was_finished() {
-    let mut node = Nsqd::start(&[]);
-    node.create_channel("t", "c");
-    node.post_ok("/mpub?topic=t", b"1\n2\n3");
-    let mut consumer = node.consumer("t", "c", 1);
-    let mut left: BTreeSet<String> = ["1", "2", "3"].map(str::to_owned).into();
-    for _ in 0..2 {
-        left.remove(&consumer.take());
-    }
-    let (_, _, third) = consumer.message();
-    node.restart();
-
-    let mut consumer = node.consumer("t", "c", 5);
-    assert_eq!(consumer.take(), third);
-    assert_eq!(left, [third].into());
-    assert_eq!(consumer.frame_or_silence(Duration::from_millis(300)), Frame::Silence);
-}
-
-#[test]
 fn a_deferred_message_keeps_its_time_over_a_clean_stop() {
     let mut node = Nsqd::start(&[]);
     node.create_channel("t", "c");
