@@ -14,6 +14,7 @@
 //! then removes the old files. If both exist after a crash, the journal counts.
 
 mod message_keys;
+mod owner;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,16 +23,16 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    CHAPTER_STATE_FILE, ChapterName, Damage, Disk, Flaw, Frame, IdFiles, Journal, Lock, LockGuard,
-    Log, LogId, LogOptions, Position, Recovery, StoredMessage, TopicFiles, read_backlog_mark,
-    write_backlog_mark,
+    CHAPTER_STATE_FILE, ChapterName, Disk, Frame, IdFiles, Journal, Lock, LockGuard, Log, LogId,
+    LogOptions, Position, StoredMessage, TopicFiles, read_backlog_mark, write_backlog_mark,
 };
 
+pub use self::owner::{FileTask, Loss, Notice, TopicOwner};
 use crate::topic::failover::find_record;
 use crate::topic::recovery::missing;
 use crate::{
-    BatchEnd, Deleted, Forgotten, KnownChapter, Missing, Now, PublishError, ReplicationHandle,
-    Searched, Settings, Topic, Wakes,
+    BatchEnd, Deleted, Forgotten, KnownChapter, Now, PublishError, ReplicationHandle, Searched,
+    Settings, Topic, Wakes,
 };
 
 /// Number of quiet rounds after which a topic frees its buffers and file handles, and removes its
@@ -728,76 +729,6 @@ fn with_planted_bugs(frame: &Frame, is_whole: bool) -> Frame {
         frame.channels.retain(|(name, _)| frame.created.contains(name))
     );
     frame
-}
-
-/// The node that has a [`StoredTopic`].
-pub trait TopicOwner {
-    /// Reports an event of the topic's files. The topic has handled it already.
-    fn tell(&self, notice: Notice<'_>);
-
-    /// Prevents older builds, which cannot read a journal, from opening the files.
-    ///
-    /// # Errors
-    ///
-    /// Older builds cannot be kept out. The topic then writes no journal.
-    fn before_journal(&self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// A task on a topic's files that can fail.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum FileTask {
-    /// Syncing messages.
-    Sync,
-    /// Writing checkpoints.
-    Checkpoint,
-    /// Moving old messages to a compacted log or chapter.
-    Compaction,
-}
-
-/// An event of a topic's files.
-#[derive(Debug)]
-pub enum Notice<'a> {
-    /// The result of a task. The next round tries a failed task again.
-    Tried(FileTask, &'a io::Result<()>),
-    /// Old unfinished messages were moved to a compacted log or chapter.
-    Compacted,
-    /// Policies have refused or dropped messages of this topic for the first time.
-    LimitReached,
-    /// Damaged ranges of the log were skipped.
-    Damaged(&'a [Damage]),
-    /// A finished segment could not be removed.
-    NotRemoved {
-        /// The segment's file name.
-        segment: &'a str,
-        /// The disk's error.
-        error: &'a io::Error,
-    },
-    /// The topic was deleted during a sync, so the reported result of that sync is void.
-    Deleted,
-    /// At a start: the log was opened.
-    Opened(&'a Recovery),
-    /// At a start: a file is damaged or gone.
-    Lost(Loss<'a>),
-}
-
-/// Data that a start did not find, or skipped because of damage.
-#[derive(Debug)]
-pub enum Loss<'a> {
-    /// A file of saved state is damaged. Messages that were finished may come again.
-    File(&'a Flaw),
-    /// The state of a channel is lost, so it gets all messages of the logs again.
-    Channel {
-        /// The channel.
-        channel: &'a str,
-        /// Number of messages in the logs.
-        messages: u64,
-    },
-    /// The state of the topic itself is lost, so it is not paused and may lack channels.
-    Topic,
-    /// Messages are missing from the log.
-    Messages(&'a Missing),
 }
 
 #[cfg(test)]
