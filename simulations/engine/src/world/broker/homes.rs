@@ -268,6 +268,7 @@ impl World<'_> {
         b.home_ledger.flights.answered(from, number, until);
         if matches!(answer, Answer::Finish) {
             b.home_ledger.finished(number, from.channel);
+            b.home_ledger.flights.finished(from, number);
         }
     }
 
