@@ -214,6 +214,16 @@ impl ChannelCursor {
         self.passed_bytes.add(offset..offset + u64::from(record.bytes));
     }
 
+    /// Stops counting the records among `done` as pending ahead, before they count as finished
+    /// elsewhere. `deferred` of them are deferred publishes.
+    pub(crate) fn forget_pending_ahead(&mut self, done: &Ranges, deferred: u64) {
+        // A kept job may be finished here already. Counted twice, it would hide a waiting one.
+        let kept_before = self.kept.count(self.next.seq, u64::MAX);
+        self.kept = self.kept.without(done);
+        let kept = kept_before - self.kept.count(self.next.seq, u64::MAX);
+        self.deferred_ahead = self.deferred_ahead.saturating_sub(kept + deferred);
+    }
+
     /// Notes that the cursor has read a record which is, or once was, pending ahead of it.
     pub(crate) fn pass_pending(&mut self, record: &Record<'_>) {
         self.deferred_ahead = self.deferred_ahead.saturating_sub(1);

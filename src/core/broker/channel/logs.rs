@@ -198,10 +198,12 @@ impl Channel {
     /// Notes messages that are finished at other nodes.
     pub(crate) fn finish_elsewhere(&mut self, log_id: LogId, done: &Ranges) {
         let Some(mut cursor) = self.cursors.take(log_id) else { return };
-        let dropped = self.drop_waiting(|it| it.log_id == log_id && done.contains(it.position.seq));
-        let ahead = dropped.iter().filter(|pending| pending.position >= cursor.next).count();
-        cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(ahead as u64);
+        let is_done = |it: &PendingMessage| it.log_id == log_id && done.contains(it.position.seq);
+        let pending = self.pending.iter().filter(|(_, it)| is_done(it));
+        let deferred = pending.filter(|(_, it)| cursor.will_read(it.position.seq)).count();
+        cursor.forget_pending_ahead(done, deferred as u64);
         cursor.finish_elsewhere(done);
+        self.drop_waiting(is_done);
         self.cursors.put(log_id, cursor);
         self.is_dirty = true;
     }

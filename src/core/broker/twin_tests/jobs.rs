@@ -1,7 +1,7 @@
 //! Cases with jobs that have run or were cancelled: at their node, after its restart, and at the
 //! next primary.
 
-use grapevine_storage::SavedCursor;
+use grapevine_storage::{Ranges, Reader, SavedCursor};
 
 use super::*;
 use crate::edge_tests::{channel, drain, seek};
@@ -87,6 +87,31 @@ fn a_job_whose_only_attempt_was_interrupted_does_not_expire_at_the_next_primary(
         begin_job(&node);
         interrupt(&node);
         assert_eq!(rest_at(&node.successor(NOW), later(NOW, 30 * MINUTE)), ["has run"]);
+    }
+}
+
+#[test]
+fn a_fin_that_arrives_by_its_lease_and_by_its_chapter_leaves_the_depth_right() {
+    let mut node = node_with(Rules::default(), true);
+    // The next primary begins to read at this one, so the job that has run is ahead of it.
+    publish(&mut node, "later", 1, later(NOW, MINUTE).wall);
+    publish(&mut node, "job", 5, 0);
+    let id = begin_job(&node);
+    node.lock().lease_in_flight(Moving::All, NOW, &mut Wakes::default());
+    let (channel, running) = node.lock().take_lease_reports().remove(0);
+    let successor = node.successor(NOW);
+    node.lock().finish("c", BY, id, NOW).unwrap();
+    let (_, finished) = node.lock().take_lease_reports().remove(0);
+    let chapter = *node.replication.as_ref().unwrap().chapters.keys().next().unwrap();
+    let done = [(Reader::decode("c").unwrap(), Ranges::from_iter([(1, 2)]))].into();
+
+    let mut topic = successor.lock();
+    topic.hold(&channel, &running, NOW);
+    topic.apply_leases(&channel, &finished, NOW, &mut Wakes::default());
+    let depth = topic.stats(NOW, &|_| true).channels[0].depth;
+    for _ in 0..2 {
+        topic.apply_remote_progress(chapter, &done, NOW, &mut Wakes::default());
+        assert_eq!(topic.stats(NOW, &|_| true).channels[0].depth, depth);
     }
 }
 
