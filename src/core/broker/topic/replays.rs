@@ -107,8 +107,9 @@ impl<D: Disk> Topic<D> {
                 continue;
             };
             let name = chapter.name;
-            // The replicas of a retained chapter learn of its replays, and so it moves with them.
-            if chapter.is_retained() || !is_finished(name) {
+            // While the replicas retain any record, the chapter is not finished for them. It then
+            // moves with its replays.
+            if !is_finished(name) {
                 continue;
             }
             let all = Ranges::below(self.end_of(id).seq);
