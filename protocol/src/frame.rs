@@ -204,11 +204,18 @@ pub fn decode_frame(input: &mut BytesMut, max: usize) -> Result<Option<Frame>, F
 /// one is there.
 #[inline]
 pub fn peek_message(input: &[u8]) -> Option<(MessageId, usize)> {
+    peek_timed_message(input).map(|(id, _, len)| (id, len))
+}
+
+/// As [`peek_message`], with the message's timestamp between the id and the length.
+#[inline]
+pub fn peek_timed_message(input: &[u8]) -> Option<(MessageId, i64, usize)> {
     let (size, rest) = input.split_first_chunk::<4>()?;
     let data = rest.get(..usize::try_from(i32::from_be_bytes(*size)).ok()?)?;
     let fields = data.strip_prefix(&FrameType::Message.as_u32().to_be_bytes())?;
     let id = fields.get(MESSAGE_FIELDS_LEN - MESSAGE_ID_LEN..MESSAGE_FIELDS_LEN)?;
-    Some((MessageId::from_bytes(id)?, size.len() + data.len()))
+    let timestamp = i64::from_be_bytes(*fields.first_chunk()?);
+    Some((MessageId::from_bytes(id)?, timestamp, size.len() + data.len()))
 }
 
 fn decode_message(mut data: Bytes) -> Result<Message, FrameError> {
@@ -233,6 +240,7 @@ mod tests {
         let len = out.len();
         response(&mut out, &[b'x'; 40]);
         assert_eq!(peek_message(&out), Some((MessageId::from_u64(7), len)));
+        assert_eq!(peek_timed_message(&out), Some((MessageId::from_u64(7), 1, len)));
         assert_eq!(peek_message(&out[len..]), None);
         assert!((0..len).all(|end| peek_message(&out[..end]).is_none()));
     }

@@ -104,7 +104,7 @@ mod tests {
     }
 
     fn deliver(table: &mut InFlightTable, id: u64) {
-        let count = table.admit(NODE, at(0), |admits| _ = admits(MessageId::from_u64(id)));
+        let count = table.admit(NODE, at(0), |admits| _ = admits(MessageId::from_u64(id), 0));
         assert_eq!(count, 1);
     }
 

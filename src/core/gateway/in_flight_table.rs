@@ -85,7 +85,7 @@ impl Timeouts {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Source {
     Node(NodeId),
-    /// The node is gone. `has_replicas`: a message of this id from another node is the same one.
+    /// The node is gone. `has_replicas`: another node may deliver the same message.
     Lost {
         has_replicas: bool,
     },
@@ -94,6 +94,8 @@ enum Source {
 #[derive(Clone, Copy, Debug)]
 struct Delivered {
     source: Source,
+    /// Two nodes may give out the same id, so only this tells their messages apart.
+    timestamp: i64,
     deadline: Moment,
     /// The latest deadline that TOUCH can give it.
     deadline_max: Moment,
@@ -104,10 +106,20 @@ impl Delivered {
     fn new(node: NodeId, timeouts: Timeouts, arrived: Moment, now: Moment) -> Self {
         Self {
             source: Source::Node(node),
+            timestamp: 0,
             deadline: now + timeouts.message,
             deadline_max: arrived + timeouts.max,
             timeout: timeouts.message,
         }
+    }
+
+    const fn with_timestamp(self, timestamp: i64) -> Self {
+        Self { timestamp, ..self }
+    }
+
+    /// Whether `message`, which has the same id, is this one after it has moved to another node.
+    fn has_moved_as(&self, message: &Message) -> bool {
+        self.source == Source::Lost { has_replicas: true } && self.timestamp == message.timestamp
     }
 }
 
@@ -255,14 +267,14 @@ impl InFlightTable {
         self.credits.notified_idle(node, now);
     }
 
-    /// Lets `offer` name the messages that have arrived from a node, and takes those that the
-    /// client may have at once and whose ids it does not have. Returns their number. A message that
-    /// is refused must be passed to [`arrived`](Self::arrived).
+    /// Lets `offer` name the messages that have arrived from a node, by id and timestamp. Takes
+    /// those that the client may have at once and whose ids it does not have, and returns their
+    /// number. A message that is refused must be passed to [`arrived`](Self::arrived).
     pub fn admit(
         &mut self,
         node: NodeId,
         now: Moment,
-        offer: impl FnOnce(&mut dyn FnMut(MessageId) -> bool),
+        offer: impl FnOnce(&mut dyn FnMut(MessageId, i64) -> bool),
     ) -> usize {
         if !self.waiting.is_empty() {
             return 0;
@@ -271,10 +283,12 @@ impl InFlightTable {
         let delivered = Delivered::new(node, timeouts, now, now);
         let before = self.delivered.len();
         let ready = self.ready();
-        offer(&mut |id| {
+        offer(&mut |id, timestamp| {
             let has_credit = self.passes_late || self.delivered.len() < ready;
             match self.delivered.entry(id) {
-                Entry::Vacant(entry) if has_credit => entry.insert(delivered),
+                Entry::Vacant(entry) if has_credit => {
+                    entry.insert(delivered.with_timestamp(timestamp))
+                }
                 Entry::Vacant(_) | Entry::Occupied(_) => return false,
             };
             true
@@ -295,7 +309,7 @@ impl InFlightTable {
         now: Moment,
         step: &mut impl FnMut(Step),
     ) {
-        if self.admit(node, now, |admits| _ = admits(message.id)) > 0 {
+        if self.admit(node, now, |admits| _ = admits(message.id, message.timestamp)) > 0 {
             return step(Step::Deliver(message));
         }
         self.forget_timed_out(node, &message, now);
@@ -440,12 +454,13 @@ impl InFlightTable {
     }
 
     fn has_credit_for(&self, waiting: &Waiting) -> bool {
-        match self.delivered.get(&waiting.message.id).map(|delivered| delivered.source) {
-            None | Some(Source::Lost { has_replicas: true }) if self.passes_late => true,
+        match self.delivered.get(&waiting.message.id) {
+            // The client's answer to the job that it has would end this other one.
+            Some(delivered) if !delivered.has_moved_as(&waiting.message) => false,
+            _ if self.passes_late => true,
             None => self.delivered.len() < self.ready(),
             // The client still has the lost one, so no other message may take its credit.
-            Some(Source::Lost { has_replicas: true }) => self.delivered.len() <= self.ready(),
-            Some(_) => false,
+            Some(_) => self.delivered.len() <= self.ready(),
         }
     }
 
@@ -454,10 +469,11 @@ impl InFlightTable {
         if now.since(arrived) > UNNOTICED_WAIT {
             step(Step::Touch(node, message.id));
         }
-        let delivered = Delivered::new(node, timeouts, arrived, now);
+        let delivered =
+            Delivered::new(node, timeouts, arrived, now).with_timestamp(message.timestamp);
         self.next_timeout = self.next_timeout.min(delivered.deadline);
         if let Some(replaced) = self.delivered.insert(message.id, delivered) {
-            debug_assert_eq!(replaced.source, Source::Lost { has_replicas: true });
+            debug_assert!(replaced.has_moved_as(&message));
             self.forget_lost(message.id);
         }
         debug_assert!(
@@ -611,6 +627,19 @@ mod tests {
             assert_eq!(arrive(&mut in_flight_table, 1, 1), has_replicas);
             assert_eq!(in_flight_table.answered(ID(1), at(0)), has_replicas.then_some(1));
         }
+    }
+
+    #[test]
+    fn another_job_with_the_id_of_a_lost_message_waits_for_the_answer_to_that_one() {
+        let other = || Message { timestamp: 1, ..message(1) };
+        let mut in_flight_table = in_flight_table(9);
+        arrive(&mut in_flight_table, 0, 1);
+        in_flight_table.arrived(1, other(), at(0), &mut |step| panic!("{step:?}"));
+        in_flight_table.lost(0, true);
+        assert_eq!(settle(&mut in_flight_table, 0), []);
+
+        assert_eq!(in_flight_table.answered(ID(1), at(0)), None);
+        assert_eq!(settle(&mut in_flight_table, 0), [Step::Deliver(other())]);
     }
 
     #[test]

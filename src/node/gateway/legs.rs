@@ -376,7 +376,9 @@ impl Legs {
         let Some(leg) = self.legs.get_mut(&id) else { return Ok(false) };
         while output.len() < OUTPUT_BYTES_MAX {
             let wire = leg.wire();
-            if self.in_flight_table.admit(id, now, |it| wire.pass_messages(output, it)) > 0 {
+            let passed =
+                self.in_flight_table.admit(id, now, |it| wire.pass_timed_messages(output, it));
+            if passed > 0 {
                 leg.note_message(now);
                 continue;
             }

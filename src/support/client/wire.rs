@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
-use grapevine_protocol::frame::{Frame, HEARTBEAT, decode_frame, peek_message};
+use grapevine_protocol::frame::{Frame, HEARTBEAT, decode_frame, peek_timed_message};
 use grapevine_protocol::{MessageId, request};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -160,9 +160,18 @@ impl Wire {
         output: &mut BytesMut,
         mut admits: impl FnMut(MessageId) -> bool,
     ) {
+        self.pass_timed_messages(output, |id, _| admits(id));
+    }
+
+    /// As [`pass_messages`](Self::pass_messages). `admits` also gets each message's timestamp.
+    pub fn pass_timed_messages(
+        &mut self,
+        output: &mut BytesMut,
+        mut admits: impl FnMut(MessageId, i64) -> bool,
+    ) {
         let mut passed = 0;
-        while let Some((id, len)) = peek_message(&self.input[passed..])
-            && admits(id)
+        while let Some((id, timestamp, len)) = peek_timed_message(&self.input[passed..])
+            && admits(id, timestamp)
         {
             passed += len;
         }

@@ -58,7 +58,7 @@ struct World {
     nodes: BTreeMap<NodeId, Node>,
     /// The last RDY of each leg.
     credit: BTreeMap<NodeId, usize>,
-    /// By a number that the message carries as its timestamp.
+    /// By a number that the message carries as its body.
     waiting: BTreeMap<i64, Arrival>,
     /// By id.
     client: BTreeMap<u64, Delivery>,
@@ -253,7 +253,8 @@ impl World {
         let arrival = Arrival { node, has_replicas, id, at: self.now, is_touched: false };
         self.waiting.insert(self.last_arrival, arrival);
         let id = MessageId::from_u64(id);
-        let message = Message { timestamp: self.last_arrival, attempts, id, body: "x".into() };
+        let body = self.last_arrival.to_string().into();
+        let message = Message { timestamp: 0, attempts, id, body };
         let mut steps = Vec::new();
         self.in_flight_table.arrived(node, message, self.now, &mut |step| steps.push(step));
         for step in steps {
@@ -310,7 +311,9 @@ impl World {
 
     fn carry_out(&mut self, step: Step) {
         match step {
-            Step::Deliver(message) => self.deliver(message.timestamp),
+            Step::Deliver(message) => {
+                self.deliver(str::from_utf8(&message.body).unwrap().parse().unwrap());
+            }
             Step::Touch(node, id) => {
                 let (number, arrival) = self.find_waiting(node, id);
                 self.waiting.insert(number, Arrival { is_touched: true, ..arrival });
