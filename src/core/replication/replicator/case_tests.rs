@@ -292,6 +292,25 @@ fn a_stale_replica_is_delivered_only_if_an_operator_says_so() {
 }
 
 #[test]
+fn a_stale_replica_is_not_copied_to_a_primary_that_has_forgotten_its_chapter() {
+    for is_stale in [false, true] {
+        let mut pair = Pair::new();
+        let chapter = Chapter { epoch: 0, ..pair.chapter.clone() };
+        let mut state = ChapterState { factor: 2, ..ChapterState::default() };
+        state.term = Term { number: 1, primary: WRITER, epoch: 1 };
+        state.replica_nodes.extend([WRITER, REPLICA]);
+        state.channels.insert(Reader::decode("c").unwrap(), Ranges::new());
+        pair.exchange_frames();
+        pair.replica.handle(NOW, Input::Found { chapter, state, end: cursor(3), is_stale });
+        pair.replica.handle(NOW + Duration::from_secs(1), Input::Wake);
+        pair.exchange_frames();
+
+        let mut outputs = std::iter::from_fn(|| pair.replica.poll().map(Output::into_work));
+        assert_eq!(outputs.any(|output| matches!(output, Output::Read { .. })), !is_stale);
+    }
+}
+
+#[test]
 fn a_writer_does_not_deliver_what_it_has_handed_over_without_replicas_before_its_restart() {
     for (factor, is_delivered) in [(1, false), (2, true)] {
         let mut core = Replicator::new(WRITER, 2, Config::default());

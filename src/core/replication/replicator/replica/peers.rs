@@ -504,6 +504,11 @@ impl Replica {
 
     /// Where to start reading for `to`; `None` if that node needs no records now.
     pub(crate) fn lacks(&self, to: NodeId) -> Option<Position> {
+        // The primary may have finished and forgotten the chapter, and would deliver it again.
+        // Without replicas, a primary that lacks the chapter has lost it, so this is the last copy.
+        if self.is_stale() && self.state.factor > 1 {
+            return None;
+        }
         let peer = self.peers.get(&to).filter(|peer| !peer.is_reading && !peer.is_dropping)?;
         let is_behind = peer.has.is_some() && peer.sent.seq < self.end.seq;
         // The file should name a node before that gets records. But a home must get them from a
