@@ -186,6 +186,11 @@ impl WorkerLedger {
         self.faults.add_lost_machine(now);
     }
 
+    /// Notes that the operator has a node deliver the replicas that it has held back.
+    pub(crate) fn note_old_replicas(&mut self, now: u64) {
+        self.faults.add_old_replicas(now);
+    }
+
     /// Notes that all nodes begin to stop, or with `false` that they run again.
     pub(crate) fn note_outage(&mut self, now: u64, begins: bool) {
         if begins { self.faults.begin_outage(now) } else { self.faults.end_outage(now) }
@@ -265,7 +270,9 @@ impl WorkerLedger {
         }
         // A frozen gateway may pass on a delivery that had timed out before the cancellation.
         let pulled_at = self.pulled.get(&(number, channel)).copied().unwrap_or(now);
-        let is_after_cancellation = history.cancelled_at.is_some_and(|at| at < pulled_at);
+        let is_after_cancellation = history
+            .cancelled_at
+            .is_some_and(|at| at < pulled_at && !self.faults.has_old_replicas_after(at));
         // A node that was down at the cancellation may start on the other side of a partition.
         if is_after_cancellation && !is_replayed && !self.faults.is_split(now) {
             return broken(STAYS_CANCELLED, format!("attempts={attempts}"));

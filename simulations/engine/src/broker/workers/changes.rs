@@ -103,7 +103,12 @@ impl WorkerLedger {
         let is_replayed = self.requests.may_replay(channel, published, published.sent_at);
         // A frozen gateway may pass on a delivery that had timed out before the cancellation.
         let is_sent_later = self.pulled.get(&(number, channel)).is_some_and(|sent| *sent > at);
-        if (began_at > at && is_sent_later || has_run_elsewhere) && !is_replayed {
+        // A frozen primary that wakes up is on its own side of a partition for a moment. No request
+        // reaches the backlog of its paused topic, which it may resume in that time.
+        let is_by_old_primary = self.faults.is_waking_up(at, began_at)
+            && self.requests.may_pause(channel, published.sent_at);
+        let has_run_later = began_at > at && is_sent_later && !is_by_old_primary;
+        if (has_run_later || has_run_elsewhere) && !is_replayed {
             return cancelled.broken(STAYS_CANCELLED, "has-run=true");
         }
         Ok(())

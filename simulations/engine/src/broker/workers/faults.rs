@@ -28,6 +28,8 @@ pub(super) struct Faults {
     partitions: Vec<Range<u64>>,
     /// When machines were lost with their disks.
     lost_machines: Vec<u64>,
+    /// When the operator had a node deliver the replicas that it had held back.
+    old_replicas: Vec<u64>,
     /// When the process of a node was frozen.
     standstills: Vec<(usize, Range<u64>)>,
 }
@@ -70,6 +72,16 @@ impl Faults {
         self.lost_machines.iter().any(|lost| (at..at + nanos(REPLICATION_TIME)).contains(lost))
     }
 
+    pub(super) fn add_old_replicas(&mut self, now: u64) {
+        self.old_replicas.push(now);
+    }
+
+    /// Whether the operator has brought old replicas back after this time. Like a backup, they do
+    /// not know what has happened to their jobs.
+    pub(super) fn has_old_replicas_after(&self, at: u64) -> bool {
+        self.old_replicas.iter().any(|delivered| at <= *delivered)
+    }
+
     /// Whether all nodes have stopped, and some have not started again.
     pub(super) const fn is_in_outage(&self) -> bool {
         self.outage_since.is_some()
@@ -82,6 +94,12 @@ impl Faults {
 
     pub(super) fn has_stood_still(&self, node: usize, at: u64) -> bool {
         self.standstills.iter().any(|(frozen, time)| *frozen == node && time.contains(&at))
+    }
+
+    /// Whether a node was frozen at `at`, and at `then` may not have heard of its failover yet.
+    pub(super) fn is_waking_up(&self, at: u64, then: u64) -> bool {
+        let is_soon_after = |end: u64| (end..end + nanos(REPLICATION_TIME)).contains(&then);
+        self.standstills.iter().any(|(_, time)| time.contains(&at) && is_soon_after(time.end))
     }
 
     pub(super) fn begin_stops_in_turn(&mut self, now: u64) {

@@ -107,7 +107,7 @@ impl World<'_> {
         let has_cluster_requests = b.plan.cluster_requests > 0.0 || b.workers.is_some();
         let has_full_restarts = b.workers.is_some();
         let now = self.broker_now(index);
-        self.on_machine(b, index, |machine| {
+        let delivers_old_replicas = self.on_machine(b, index, |machine| {
             // Requests to the cluster end their own pauses, once these are checked.
             for topic in machine.topics().into_iter().filter(|_| !has_cluster_requests) {
                 let stats = topic.lock().stats(now, &|_| true);
@@ -119,7 +119,7 @@ impl World<'_> {
             }
             // The operator is about to start the late node, and so does not give anything up.
             if has_full_restarts && machine.replicator().remaining_nodes().next().is_some() {
-                return;
+                return false;
             }
             let reports = machine.replicator().report();
             if reports
@@ -128,7 +128,11 @@ impl World<'_> {
             {
                 Executor::new(machine).fail_over_from(me);
             }
+            reports.iter().any(|it| it.is_stale)
         });
+        if let Some(workers) = b.workers.as_mut().filter(|_| delivers_old_replicas == Some(true)) {
+            workers.note_old_replicas(self.now);
+        }
     }
 
     pub(super) fn delete_channel(
