@@ -40,6 +40,8 @@ pub(crate) fn open(page: &str) -> Opened {
     let complaints = console
         .lines()
         .filter(|line| line.contains("CONSOLE") || line.contains("Content Security Policy"))
+        // On a busy machine, Chromium's own pages complain that their fonts load slowly.
+        .filter(|line| !line.contains("source: chrome://"))
         .map(str::to_owned)
         .collect();
     let dom = String::from_utf8_lossy(&output.stdout);
