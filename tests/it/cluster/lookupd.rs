@@ -259,7 +259,9 @@ fn what_is_created_and_deleted_again_and_again_is_registered_as_it_is_in_the_end
         }
     });
     let stats = node.get("/stats?format=json&include_mem=false").json();
-    let mut want = Vec::new();
+    // Changes arrive in order. Without a last one, an earlier state could pass for the final one.
+    node.post_ok("/topic/create?topic=last", b"");
+    let mut want = vec!["last"];
     if let Some(topic) = stats["topics"].as_array().and_then(|topics| topics.first()) {
         want.push("t");
         if topic["channels"].as_array().is_some_and(|channels| !channels.is_empty()) {
@@ -271,9 +273,9 @@ fn what_is_created_and_deleted_again_and_again_is_registered_as_it_is_in_the_end
         lookupd.registered().len() == want.len()
     });
     node.create_channel("t", "c");
-    lookupd.wait_for(&["t", "t c"]);
+    lookupd.wait_for(&["last", "t", "t c"]);
     node.post_ok("/topic/delete?topic=t", b"");
-    lookupd.wait_for(&[]);
+    lookupd.wait_for(&["last"]);
 }
 
 #[test]
