@@ -32,6 +32,7 @@ fn three_nodes_become_six_and_are_rebalanced_without_a_lost_repeated_or_reordere
         homed.join_without_a_message(&FLAGS);
     }
     eventually("status advises it", || tool(homed.node(0), "status").1.contains("rebalance"));
+    // This needs a tenth of the disk to be free. Nodes that are short of space get no homes.
     assert_says(homed.node(5), "rebalance -dry-run", 0, "(5 of 5)");
     assert_eq!(homes_at_each(&homed), [6, 0, 0, 0, 0, 0]);
 
