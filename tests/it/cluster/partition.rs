@@ -64,6 +64,9 @@ impl Drop for Node {
         // The process may have ended by itself.
         let _ = self.child.kill();
         let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("The log of node {}:\n{}", self.number, self.log());
+        }
     }
 }
 

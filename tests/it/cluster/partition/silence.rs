@@ -72,7 +72,8 @@ fn reject_third_node() {
             streams("replication stream open") >= streams("replication stream lost") + 2
                 && post(&nodes[2].http(), "/pub?topic=t", b"x").is_ok_and(|it| it.status == 200)
         });
-        assert_eq!(probe(), 200);
+        // A stream that has outlasted the last cut works before its node is a member again.
+        eventually("clients are let in", || probe() == 200);
 
         for (node, from) in nodes.iter().zip(["10.77.0.3", "10.77.0.3", "10.77.0.0/24"]) {
             node.run(&format!(
