@@ -31,8 +31,11 @@ fn three_nodes_become_six_and_are_rebalanced_without_a_lost_repeated_or_reordere
     for _ in 0..3 {
         homed.join_without_a_message(&FLAGS);
     }
+    assert!(
+        homed.node(0).get("/metrics").text().contains("grapevine_disk_low 0\n"),
+        "nodes that are low on disk space get no homes; set TMPDIR to a disk that is a tenth free"
+    );
     eventually("status advises it", || tool(homed.node(0), "status").1.contains("rebalance"));
-    // This needs a tenth of the disk to be free. Nodes that are short of space get no homes.
     assert_says(homed.node(5), "rebalance -dry-run", 0, "(5 of 5)");
     assert_eq!(homes_at_each(&homed), [6, 0, 0, 0, 0, 0]);
 
