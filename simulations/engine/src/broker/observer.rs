@@ -84,6 +84,8 @@ struct Message {
     is_stored: bool,
     /// Whether a fault has taken it from a queue and left it on no disk.
     is_destroyed: bool,
+    /// Whether a seek may have put it back into a queue after a policy had dropped it.
+    is_replayed: bool,
     /// Whether a rule has found it lost.
     is_known_lost: bool,
     is_under_replicated: bool,
@@ -208,6 +210,7 @@ impl Observer {
             finished_at: now,
             is_stored: false,
             is_destroyed: false,
+            is_replayed: false,
             is_known_lost: false,
             is_under_replicated: false,
             is_duplicated: false,
@@ -307,6 +310,13 @@ impl Observer {
         *self.dropped.entry((topic, channel)).or_default() += count;
     }
 
+    /// Notes a seek in a channel of `topic`, back to the messages that were stored at `from`.
+    pub(crate) fn replayed(&mut self, topic: u32, from: u64) {
+        for message in self.messages.iter_mut().filter(|it| it.new.topic == topic) {
+            message.is_replayed |= message.acknowledged_at.is_none_or(|at| at >= from);
+        }
+    }
+
     /// Notes that a process has ended. Messages that are lost leave the backlog at such a moment.
     pub(crate) fn process_ended(&mut self, now: u64) {
         self.ends.push(now);
@@ -315,10 +325,11 @@ impl Observer {
     /// Notes the messages that a process has in one of its queues when it ends.
     pub(crate) fn add_at_risk(&mut self, numbers: BTreeSet<u64>, place: Place) {
         for number in numbers {
-            // A replay has messages that the channel has finished. Their end is no loss.
+            // A replay has messages that the channel has finished, or that a policy has dropped.
+            // Their end is no loss. Only the count of drops tells the dropped ones from the others.
             let is_replayed = matches!(place, Place::Channel(channel) if self
                 .message(number)
-                .is_some_and(|it| !it.missing_channels().contains(&Some(channel))));
+                .is_some_and(|it| it.is_replayed || !it.missing_channels().contains(&Some(channel))));
             if !is_replayed {
                 self.at_risk.insert(number);
             }
@@ -531,6 +542,19 @@ mod tests {
         observer.find_destroyed(BTreeSet::new);
         let Figures { lost, dropped, .. } = figures(&mut observer);
         assert_eq!([lost, dropped], [0, 1]);
+    }
+
+    #[test]
+    fn a_dropped_message_is_not_lost_when_a_crash_ends_its_replay() {
+        for (from, expected) in [(0, [1, 1]), (2 * NS_PER_S, [2, 0])] {
+            let mut observer = acknowledged(2, 1.0);
+            observer.dropped(0, None, 1);
+            observer.replayed(0, from);
+            observer.add_at_risk([0, 1].into(), Place::Channel(0));
+            observer.find_destroyed(BTreeSet::new);
+            let Figures { lost, dropped, .. } = figures(&mut observer);
+            assert_eq!([lost, dropped], expected, "from {from}");
+        }
     }
 
     #[test]

@@ -251,12 +251,20 @@ pub(crate) fn open_to_read(disk: MemoryDisk) -> io::Result<Log<MemoryDisk>> {
     Ok(Log::open(disk, LogOptions { mode, segment_bytes_max: u64::MAX, cache })?.0)
 }
 
-/// The numbers of all messages in a topic's files, finished ones too.
+/// The numbers of all messages in a topic's own log, finished ones too.
 pub(crate) fn on_disk(store: &Store, topic: u32) -> io::Result<BTreeSet<u64>> {
+    store.dir(topic).map_or(Ok(BTreeSet::new()), |dir| in_log(&dir.main))
+}
+
+/// The same for its compacted log.
+pub(crate) fn compacted(store: &Store, topic: u32) -> io::Result<BTreeSet<u64>> {
+    store.dir(topic).map_or(Ok(BTreeSet::new()), |dir| in_log(&dir.compacted))
+}
+
+fn in_log(disk: &MemoryDisk) -> io::Result<BTreeSet<u64>> {
     let mut all = BTreeSet::new();
-    let Some(dir) = store.dir(topic) else { return Ok(all) };
     // Opening a log repairs it, so this reads a snapshot.
-    let mut log = open_to_read(dir.main.snapshot())?;
+    let mut log = open_to_read(disk.snapshot())?;
     let mut from = log.start();
     loop {
         let next = log.read(from, u64::MAX, &mut |record| {

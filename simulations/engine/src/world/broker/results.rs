@@ -1,5 +1,6 @@
 //! Collects what an operator wants to know of a run with brokers.
 
+use std::io;
 use std::time::Duration;
 
 use grapevine_replication::Chapter;
@@ -7,7 +8,7 @@ use grapevine_replication::Chapter;
 use super::Result;
 use crate::broker::observer::{NewMessage, Place, seconds};
 use crate::broker::order::key_of;
-use crate::broker::policies::on_disk;
+use crate::broker::policies::{compacted, on_disk};
 use crate::broker::process::Process;
 use crate::broker::replication::readable;
 use crate::broker::store::Store;
@@ -19,8 +20,11 @@ use crate::world::{CHECK_PERIOD, World, nanos};
 
 /// The numbers of the messages in a node's own logs and chapters, finished ones too.
 pub(super) fn stored(store: &Store) -> impl Iterator<Item = u64> {
-    let own =
-        store.topics().into_iter().flat_map(|topic| on_disk(store, topic).unwrap_or_default());
+    let logs = store
+        .topics()
+        .into_iter()
+        .flat_map(|topic| [on_disk(store, topic), compacted(store, topic)]);
+    let own = logs.flat_map(io::Result::unwrap_or_default);
     own.chain(readable(store).into_iter().map(|(_, number)| number))
 }
 
@@ -169,5 +173,25 @@ impl World<'_> {
             | Fault::Snapshot { .. } => true,
             _ => false,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_storage::Batch;
+
+    use super::*;
+    use crate::broker::policies::open_to_read;
+
+    #[test]
+    fn a_compacted_message_is_still_stored() {
+        let mut store = Store::new(false);
+        let dir = store.create_dir(0).unwrap();
+        for (number, disk) in [(1_u64, dir.main), (2, dir.compacted)] {
+            let mut batch = Batch::default();
+            batch.push(&number.to_le_bytes(), 0);
+            open_to_read(disk).unwrap().append(&mut batch, number, 1, 0).unwrap();
+        }
+        assert_eq!(Vec::from_iter(stored(&store)), [1, 2]);
     }
 }

@@ -82,6 +82,7 @@ impl World<'_> {
                 let replay =
                     Replay::new(self.broker_now(at.node).wall - age.cast_signed(), 0, drops);
                 self.note_effect(b, Some(channel), Effect::Replay { from: self.now - age, drops });
+                b.observer.replayed(at.topic, self.now - age);
                 let name = if drops { "seek-drop" } else { "seek" };
                 self.ask(b, at, Some(channel), Request::Replay(replay), name)?;
             }
