@@ -115,6 +115,8 @@ impl<H: Host> Executor<'_, H> {
         let (end, last) = replica.with_log(|log| Ok((log.end(), log.last_found())))?;
         if chapter.writer == me {
             // A power failure may have lost the highest id in use, and `in_order` sorts by id.
+            // Records behind a gap do not count here. If the saved mark of the ids is damaged too,
+            // and ids were ahead of the clock after a restart, new messages can pass those records.
             host.ids().raise(replica.with_log(|log| Ok(log.highest_found_id()))?);
         }
         self.places().set(chapter, Place::Replica(replica));
