@@ -12,6 +12,7 @@ mod requests;
 mod running;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_broker::{DeadLetter, DeadReason, Overflow, Rules};
@@ -111,8 +112,8 @@ pub(crate) struct WorkerLedger {
     channels: u32,
     /// The rules that operators have set so far. A node may follow any of them.
     policies: Vec<Rules>,
-    /// When an operator set the first policy that drops messages.
-    first_drops_at: Option<u64>,
+    /// The times in which the newest of them dropped no messages.
+    times_without_drops: Vec<Range<u64>>,
     messages: BTreeMap<u64, Published>,
     jobs: BTreeMap<(u64, u32), Job>,
     running: Vec<RunningJob>,
@@ -133,7 +134,7 @@ impl WorkerLedger {
         Self {
             channels,
             policies: vec![rules],
-            first_drops_at: None,
+            times_without_drops: Vec::from_iter((!drops(&rules)).then_some(0..u64::MAX)),
             messages: BTreeMap::new(),
             jobs: BTreeMap::new(),
             running: Vec::new(),
@@ -165,8 +166,11 @@ impl WorkerLedger {
     }
 
     pub(crate) fn policy_set(&mut self, rules: Rules, now: u64) {
-        if drops(&rules) && !self.policies.iter().any(drops) {
-            self.first_drops_at = Some(now);
+        if let Some(last) = self.times_without_drops.last_mut() {
+            last.end = last.end.min(now);
+        }
+        if !drops(&rules) {
+            self.times_without_drops.push(now..u64::MAX);
         }
         self.policies.push(rules);
     }
@@ -469,7 +473,7 @@ impl WorkerLedger {
             // The failover has not waited for the node that knows of the requeue, because no policy
             // could drop the job then.
             let is_unknown =
-                self.first_drops_at.is_some_and(|set| self.faults.are_in_one_outage(*at, set));
+                self.times_without_drops.iter().any(|it| self.faults.share_stops_in_turn(*at, it));
             !self.faults.may_lose(*at, *at)
                 && !is_unknown
                 && (keeps_replays || !job.histories[id].began_in_replay)

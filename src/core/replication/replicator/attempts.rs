@@ -125,7 +125,8 @@ impl Replicator {
                 let known = replica.prior_attempts().get(&channel);
                 prior_attempts.retain(|seq, it| it.is_after(known.and_then(|all| all.get(seq))));
             }
-            // No other replica knows more than the primary that hands the chapter over.
+            // No other replica knows more than the primary that hands the chapter over. A node that
+            // returns after a failover may, but a channel takes attempts only with the chapter.
             (Role::Candidate, Some(_)) | (Role::Primary, _) => return Ok(()),
         }
         replica.join_attempts(&channel, prior_attempts);

@@ -51,9 +51,11 @@ impl Faults {
         self.partitions.iter().chain(&self.stops_in_turn).any(|partition| partition.contains(&at))
     }
 
-    /// Whether both times lie between the first of some stops in turn and the return of all nodes.
-    pub(super) fn are_in_one_outage(&self, first: u64, second: u64) -> bool {
-        self.stops_in_turn.iter().any(|stops| stops.contains(&first) && stops.contains(&second))
+    /// Whether `at` and a part of `time` lie between the first of some stops in turn and the return
+    /// of all nodes.
+    pub(super) fn share_stops_in_turn(&self, at: u64, time: &Range<u64>) -> bool {
+        let overlaps = |stops: &Range<u64>| stops.start < time.end && time.start < stops.end;
+        self.stops_in_turn.iter().any(|stops| stops.contains(&at) && overlaps(stops))
     }
 
     /// Whether the network is split at this time.
