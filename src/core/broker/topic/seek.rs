@@ -100,8 +100,8 @@ pub(crate) struct Step {
     to: Position,
     /// The target of the seek. It is after `to` if the channel has yet to read up to it.
     target: Position,
-    /// The pending messages before this position stay as they are, unless the seek drops.
-    kept_until: Position,
+    /// The channel has all deferred publishes that it needs before this position.
+    deferred_until: Position,
     next: Position,
     end: Position,
     /// The records that the channel does not get again.
@@ -378,13 +378,13 @@ impl<D: Disk> Topic<D> {
             if seek.drops {
                 steps.insert(
                     id,
-                    Step { to: target, target, kept_until: target, next, end, repeats },
+                    Step { to: target, target, deferred_until: target, next, end, repeats },
                 );
             } else if has_finished_any || may_have_finished_deferred {
-                let kept_until = target.min(cursor.map_or(end, ChannelCursor::known_end));
+                let deferred_until = target.min(cursor.map_or(end, ChannelCursor::known_end));
                 steps.insert(
                     id,
-                    Step { to: target.min(next), target, kept_until, next, end, repeats },
+                    Step { to: target.min(next), target, deferred_until, next, end, repeats },
                 );
             }
         }
@@ -397,8 +397,10 @@ impl Seek {
     /// after the target are read from the log again, unless they have attempts to keep.
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match (step, self.coverage) {
-            (Some(step), _) if self.drops && pending.position < step.target => false,
-            (Some(step), _) => pending.position < step.kept_until || pending.has_run(),
+            // The cursor may be ready to pass such a record, because it was pending at an earlier
+            // seek or at a start. So it would not be read again.
+            (Some(step), _) if pending.position < step.target => !self.drops,
+            (Some(_), _) => pending.has_run(),
             (None, _) if pending.log_id.is_compacted() => !self.drops_compacted(pending),
             (None, Coverage::AllLogs) => !(self.drops && self.target.is_after(pending.stamp())),
             (None, Coverage::Chapter(_)) => true,
@@ -418,7 +420,7 @@ impl ChannelCursor {
         self.next = step.to;
         self.jumps = earlier;
         self.deferred_from = step.end;
-        self.deferred_until = step.kept_until;
+        self.deferred_until = step.deferred_until;
         self.reported_until = self.reported_until.min(step.to.seq);
 
         // The other nodes still have these records as finished. They learn of a replay by its mark.
