@@ -148,10 +148,11 @@ impl World<'_> {
         };
         let lost = results.total.lost;
         self.stats.results = Some(results);
-        if b.workers.is_some() {
-            return lost_jobs.into_iter().next().map_or(Ok(()), |(_, violation)| Err(violation));
+        if let Some((_, violation)) = lost_jobs.into_iter().next() {
+            return Err(violation);
         }
-        // The ledgers check this more closely, but do not follow named topics.
+        // The ledgers check this more closely, but do not follow named topics. W4 excuses any job
+        // that a policy might have dropped, and only this asks whether a node has counted the drop.
         if lost > 0 && b.named.is_some() && !self.may_destroy_messages(b) {
             return Err(violation("R2", "kept", 0, format!("lost={lost} without-a-cause")));
         }
