@@ -327,9 +327,12 @@ impl Observer {
         for number in numbers {
             // A replay has messages that the channel has finished, or that a policy has dropped.
             // Their end is no loss. Only the count of drops tells the dropped ones from the others.
-            let is_replayed = matches!(place, Place::Channel(channel) if self
-                .message(number)
-                .is_some_and(|it| it.is_replayed || !it.missing_channels().contains(&Some(channel))));
+            let is_replayed = match (place, self.message(number)) {
+                (Place::Channel(channel), Some(message)) => {
+                    message.is_replayed || !message.missing_channels().contains(&Some(channel))
+                }
+                _ => false,
+            };
             if !is_replayed {
                 self.at_risk.insert(number);
             }
