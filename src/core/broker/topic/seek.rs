@@ -238,23 +238,30 @@ impl<D: Disk> Topic<D> {
         let steps = self.steps(channel, seek);
         let mut waiting = channel.cursors().depth();
         let mut dropped = 0;
+        let mut unread = BTreeMap::new();
         for (&id, step) in &steps {
             let mut passed = step.to.seq.saturating_sub(step.next.seq);
+            let mut to_read = Ranges::from_iter([(step.to.seq, step.end.seq)]);
             if let Some(cursor) = channel.cursors().get(id) {
                 let of_jump = |at, to: u64| to.min(step.to.seq).saturating_sub(at);
                 let skipped: u64 = cursor.jumps.iter().map(|it| of_jump(it.at, it.to.seq)).sum();
                 let finished = cursor.elsewhere.count(step.next.seq, step.to.seq);
                 passed = passed.saturating_sub(skipped + finished);
                 waiting -= cursor.depth();
+                // The channel may have yet to read up to the target. Nothing is replayed there.
+                to_read = to_read.without(&cursor.passes_before(step.target.seq));
             }
-            waiting += step.end.seq - step.to.seq - step.repeats.count(step.to.seq, step.end.seq);
+            let to_read = to_read.without(&step.repeats);
+            waiting += to_read.count(0, u64::MAX);
+            unread.insert(id, to_read);
             dropped += passed;
         }
         for (_, pending) in channel.pending().iter() {
             let step = steps.get(&pending.log_id);
             if steps.is_empty() && !pending.log_id.is_compacted() || seek.keeps(pending, step) {
-                // One that lies ahead of the cursor was counted with the unread ones.
-                waiting += u64::from(step.is_none_or(|it| pending.position < it.to));
+                let to_read = unread.get(&pending.log_id);
+                let is_counted = to_read.is_some_and(|it| it.contains(pending.position.seq));
+                waiting += u64::from(!is_counted);
             } else {
                 dropped += u64::from(step.is_none_or(|it| pending.position < it.next.min(it.to)));
             }
@@ -409,6 +416,15 @@ impl Seek {
 }
 
 impl ChannelCursor {
+    /// The records before the seq `until` that the cursor will pass, because they are finished or
+    /// pending.
+    fn passes_before(&self, until: u64) -> Ranges {
+        let mut passed = Ranges::from_iter(self.jumps.iter().map(|jump| (jump.at, jump.to.seq)));
+        passed.union(&self.elsewhere);
+        passed.union(&self.kept);
+        passed.without(&Ranges::from_iter([(until, u64::MAX)]))
+    }
+
     pub(crate) fn go_to(&mut self, step: &Step) {
         self.new_from = self.new_from.max(self.next);
         self.end = step.end;

@@ -67,6 +67,24 @@ fn what_was_finished_elsewhere_does_not_come() {
 }
 
 #[test]
+fn a_seek_does_not_count_what_was_finished_elsewhere_before_its_target() {
+    let mut writer = with_messages(6);
+    writer.take(Step::Pass { ms: 1_000 });
+    writer.publish(4, 0);
+    let mut successor = successor_of(&mut writer);
+    let done = [(Reader::decode("c").expect("valid"), Ranges::from_iter([(2, 5), (8, 9)]))];
+    let chapter = first_chapter(&successor).0;
+    let mut core = successor.node.lock();
+    core.apply_remote_progress(chapter, &done.into(), writer.now, &mut Wakes::default());
+
+    let to_six = Seek::new(Target::Time(writer.now.wall), false);
+    let moved = crate::edge_tests::seek(&mut core, to_six, writer.now);
+    drop(core);
+    assert_eq!(moved, crate::Moved { again: 1, dropped: 0, waiting: 7 });
+    assert_eq!(successor.drain(&["c"]), [[0, 1, 5, 6, 7, 8, 9].into()]);
+}
+
+#[test]
 fn a_replay_at_a_home_begins_where_the_next_home_could_continue_it() {
     let mut home = successor_of(&mut with_messages(10));
     let rules = Rules { retention: Some(Duration::from_secs(3_600)), ..Rules::default() };

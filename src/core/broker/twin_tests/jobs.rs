@@ -240,6 +240,21 @@ fn a_seek_brings_no_job_back_that_was_cancelled_before_its_target() {
 }
 
 #[test]
+fn a_seek_does_not_count_a_job_that_was_cancelled_before_its_target() {
+    let mut node = node_with(Rules::default(), false);
+    publish(&mut node, "older", 1, 0);
+    publish(&mut node, "unwanted", 1, 0);
+    let now = later(NOW, SECOND);
+    let mut batch = Batch::new();
+    batch.push(b"deferred", later(now, MINUTE).wall);
+    node.publish(&mut batch, now);
+    assert_eq!(cancel(&node, with_body("unwanted")).0.changed(), 1);
+
+    let moved = seek(&mut node.lock(), Seek::new(Target::Time(now.wall), false), now);
+    assert_eq!(moved, crate::Moved { again: 0, dropped: 0, waiting: 2 });
+}
+
+#[test]
 fn a_compacted_job_outlives_a_replay_of_its_original_and_a_move() {
     let mut node = node_with(Rules::default(), true);
     publish(&mut node, "failed", 1, 0);
