@@ -8,11 +8,11 @@ use grapevine_broker::{DETAIL_BYTES_MAX, DeadReason};
 use grapevine_protocol::documents::{DetailedLetter, LettersPage, SeekDocument};
 use grapevine_remote::down::nodes_up;
 use grapevine_remote::fan_out::{Replies, Timeout};
-use grapevine_remote::servers::{Unanswered, escaped, query_of};
+use grapevine_remote::servers::{Unanswered, escaped, joined, query_of};
 use grapevine_remote::step::Step;
 
 use super::command_line::{Started, both};
-use super::outsiders::Outsiders;
+use super::outsiders::{self, Outsiders};
 use super::peek::{OfNode, has_messages, search, show, single_value, start_of, time};
 use super::plan::{ChangeFlags, Wording, verb};
 use super::queue::Queue;
@@ -180,6 +180,10 @@ async fn make(
     let (servers, nodes) = change_flags.node.nodes_of(&queue.topic).await?;
     let path = format!("/channel/peek?{}&id={}", queue.query(), escaped(id));
     let mut found = search(&servers, &nodes, &path).await;
+    // A stock nsqd cannot be searched. That matters only if no other node has the message.
+    let errors = found.iter().filter_map(|(_, answer)| answer.as_ref().err());
+    let stock = errors.filter(|it| it.reason == "NOT_FOUND");
+    let stock = Vec::from_iter(stock.cloned().map(outsiders::explained));
     let lacks_it = |it: &Unanswered| {
         ["TOPIC_NOT_FOUND", "CHANNEL_NOT_FOUND", "NOT_FOUND"].contains(&&*it.reason)
     };
@@ -197,6 +201,9 @@ async fn make(
         format!("/dead/make?{}&{}", queue.query(), query_of(&[("id", id), ("reason", detail)]));
     let steps = Step::at_each(found, &path, |it| has_messages(&it).then(SeekDocument::default));
     if steps.is_empty() {
+        if !stock.is_empty() {
+            return Err(format!("message {id} was not found; {}", joined(&stock)));
+        }
         return Err(format!("no node has message {id} in this channel"));
     }
     change_flags.make(&servers, &steps, Wording::Plain("made a dead letter")).await

@@ -128,7 +128,7 @@ pub fn members(flags: MembersFlags, words: &[String]) -> Started {
         let view = change_flags.node.view().await?;
         let members = view.members().to_vec();
         if let Some(target) = forgotten {
-            return forget(&change_flags, view.servers(), &members, target).await;
+            return forget(&change_flags, &view, target).await;
         }
         let outsiders = Outsiders::of(&view).await?;
         if change_flags.node.json {

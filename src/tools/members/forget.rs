@@ -12,8 +12,10 @@ use grapevine_remote::servers::Servers;
 use grapevine_remote::survey;
 
 use super::{find, warn};
+use crate::outsiders::Outsiders;
 use crate::plan::ChangeFlags;
 use crate::replicated::wait_for_repairs;
+use crate::view::View;
 
 const UNKNOWN_COST: &str = "It is not known whether it had messages without a replica";
 
@@ -154,14 +156,17 @@ async fn ask_unlisted(servers: &Servers, heard: &mut Vec<SurveyedNode>, all: &[G
 
 pub(super) async fn forget(
     change_flags: &ChangeFlags,
-    servers: &Servers,
-    members: &[Member],
+    view: &View,
     target: Target<'_>,
 ) -> Result<(), String> {
+    let (servers, members) = (view.servers(), view.members());
     let mut heard = survey::all_nodes(Vec::new(), members);
     survey::ask(servers, &mut heard, &Selection::Troubled, Timeout::Full).await;
     let all = match target {
-        Target::Named(name) => vec![Gone::find(&heard, members, name)?],
+        Target::Named(name) => match Gone::find(&heard, members, name) {
+            Ok(gone) => vec![gone],
+            Err(why) => return Outsiders::of(view).await?.check_not_named(name).and(Err(why)),
+        },
         Target::AllDown => Gone::all_down(&heard, members),
     };
     if all.is_empty() {

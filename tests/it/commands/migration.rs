@@ -4,7 +4,9 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::support::{FakeLookupd, Nsqd, Outcome, eventually_ok, run_to_exit};
+use crate::support::{
+    FakeLookupd, Nsqd, Outcome, Stock, eventually_ok, run_to_exit, stock_program,
+};
 
 fn run(node: &Nsqd, line: &str) -> Outcome {
     let mut command = Command::new(env!("CARGO_BIN_EXE_grapevine"));
@@ -24,13 +26,17 @@ fn half_migrated() -> [Nsqd; 2] {
         node.create_channel("t", "old");
         node.post_ok("/pub?topic=t", b"x");
     }
+    wait_for_two_producers(&member);
+    [member, registered]
+}
+
+fn wait_for_two_producers(member: &Nsqd) {
     eventually_ok("the lookup lists both", || {
         let found = member.get("/lookup?topic=t").json();
         (found["producers"].as_array().map(Vec::len) == Some(2))
             .then_some(())
             .ok_or(found.to_string())
     });
-    [member, registered]
 }
 
 #[test]
@@ -45,8 +51,10 @@ fn each_command_covers_a_registered_nsqd_or_names_it_and_fails() {
             "{line}: {done:?}"
         );
     }
-    let drained = run(&member, &format!("drain {}", registered.http()));
-    assert!(drained.stderr.contains("is a registered nsqd"), "{drained:?}");
+    for command in ["drain", "members forget"] {
+        let refused = run(&member, &format!("{command} {}", registered.http()));
+        assert!(refused.stderr.contains("is a registered nsqd"), "{command}: {refused:?}");
+    }
     for line in ["cancel -yes -contains=x t/c", "retry -yes t/c", "dead list t/c", "backup"] {
         let done = run(&member, line);
         assert!(
@@ -54,6 +62,20 @@ fn each_command_covers_a_registered_nsqd_or_names_it_and_fails() {
             "{line}: {done:?}"
         );
     }
+}
+
+#[test]
+#[ignore = "needs NSQ 1.3.0 in NSQ_BIN_DIR"]
+fn a_message_that_is_not_found_may_be_at_a_stock_nsqd() {
+    let member = Nsqd::start(&[]);
+    let lookup = member.get("/config/lookup_tcp_address").text();
+    let stock = Stock::nsqd(&stock_program("nsqd"), &[lookup]);
+    member.create_channel("t", "c");
+    stock.post_ok("/pub?topic=t", b"x");
+    wait_for_two_producers(&member);
+
+    let made = run(&member, "dead make -yes -id=0123456789abcdef t/c");
+    assert!(made.code == Some(1) && made.stderr.contains(stock.http()), "{made:?}");
 }
 
 #[test]
