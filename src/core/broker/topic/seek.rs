@@ -315,6 +315,7 @@ impl<D: Disk> Topic<D> {
         }
         channel.note_kept(&steps.iter().map(|(&id, step)| (id, step.target)).collect());
         channel.forget_last_replayed();
+        debug_assert_eq!(moved.waiting, channel.unfinished(), "a seek reports what it leaves");
         channel.expire(now, wakes);
         self.next_due = self.next_due.min(channel.next_due());
         Some(moved)
