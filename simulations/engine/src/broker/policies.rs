@@ -117,11 +117,7 @@ impl Process {
         let Some(hosted) = self.topics.get(&topic) else { return Vec::new() };
         let core = hosted.stored.lock();
         let mut all = Vec::new();
-        // A policy may have dropped messages just before it was replaced by one without limits.
-        let has_had_limits = self.dropped.contains_key(&(topic, None));
-        if !core.has_limits() && !has_had_limits {
-            return all;
-        }
+        // A topic without limits is asked too, because an earlier policy may have dropped messages.
         let stats = core.limit_stats();
         let channels = stats.channels.iter().map(|(name, dropped)| {
             (names::channel_number(name), dropped.overflow + dropped.expired)
