@@ -301,16 +301,19 @@ impl WorkerLedger {
         let broken = |rule: Rule, what: String| {
             Err(rule.broken(node, format!("channel=c{channel} message={number} {what}")))
         };
+        let published = self.messages[&number];
         if let Some(finished_at) = history.finished_at {
             // A move may have copied the job for each channel, and a replay gets all copies.
             let is_meant = history.finishes <= replays * self.channels as usize;
-            if is_meant || self.requests.may_overtake_answer(channel, finished_at) {
+            // A seek takes a running job back, and may send it again before its FIN arrives.
+            let has_crossed = self.requests.may_seek(channel, published.sent_at)
+                && self.pulled.get(&(number, channel)).is_some_and(|at| *at < finished_at);
+            if is_meant || has_crossed || self.requests.may_overtake_answer(channel, finished_at) {
                 return Ok(());
             }
             return broken(STAYS_FINISHED, format!("attempts={attempts} replays={replays}"));
         }
 
-        let published = self.messages[&number];
         let may_be_replayed = |since| self.requests.may_replay(channel, published, since);
         let Some(requeue) = history.requeue.filter(|it| !may_be_replayed(it.of.began_at)) else {
             return Ok(());
