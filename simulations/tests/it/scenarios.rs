@@ -317,7 +317,7 @@ fn what_ships_passes_with_more_seeds_than_one() {
 fn seeds_with_rare_faults_of_brokers_pass() {
     // A swarm needs thousands of seeds to meet these cases. A change of frames or timers gives a
     // seed another course, so prefer a planted bug or a coverage point to a new one.
-    let rare: [(&str, &[u64]); 7] = [
+    let rare: [(&str, &[u64]); 8] = [
         // A compaction in a partition; a move that is given up.
         ("homes", &[0x2a51_bf75, 0x2a51_c48a, 0x2a51_c90a]),
         // Order after a power cut, a handover and a repair; attempts behind damage.
@@ -330,6 +330,8 @@ fn seeds_with_rare_faults_of_brokers_pass() {
         ("settings", &[0x10f9, 0x252f, 0x1d60, 0x460a]),
         // A FIN crosses a delivery after a seek; a node drops messages under a replaced policy.
         ("everything", &[0x99_df95, 0x99_e647]),
+        // A job is cancelled after a crash has taken its FIN.
+        ("everything", &[0x99_fab3]),
     ];
     for (name, seeds) in rare {
         let builtin = builtin::list().iter().find(|it| it.name == name).expect("a scenario");

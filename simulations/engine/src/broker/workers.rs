@@ -186,6 +186,10 @@ impl WorkerLedger {
         self.faults.add(now, lasts);
     }
 
+    pub(crate) fn note_crash(&mut self, now: u64) {
+        self.faults.add_crash(now);
+    }
+
     pub(crate) fn note_lost_machine(&mut self, now: u64) {
         self.faults.add_lost_machine(now);
     }

@@ -207,6 +207,9 @@ impl World<'_> {
         if fate == DiskFate::Keep {
             self.interrupt_export(index);
         }
+        if let Some(workers) = self.brokers.as_mut().and_then(|it| it.workers.as_mut()) {
+            workers.note_crash(self.now);
+        }
         self.end_process(index, End::Crashed);
         if fate == DiskFate::PowerLoss {
             self.broker_loses_power(index);

@@ -96,8 +96,11 @@ impl WorkerLedger {
         let history = job.histories.entry(id).or_default();
         history.cancelled_at = Some(at);
         let began_at = history.last.began_at;
+        // A crash may take a FIN that the frozen replica has not got. The job then waits again.
+        let is_fin_stored =
+            history.finished_at.is_some_and(|at| !self.faults.is_just_before_crash(at));
         // After an outage, only a node that is still down may know of that run.
-        let has_run_elsewhere = history.finished_at.is_some()
+        let has_run_elsewhere = is_fin_stored
             && self.faults.has_stood_still(node, began_at)
             && !self.faults.is_in_outage();
         let is_replayed = self.requests.may_replay(channel, published, published.sent_at);

@@ -26,6 +26,8 @@ pub(super) struct Faults {
     stops_in_turn: Vec<Range<u64>>,
     /// Those of `times` that belong to partitions.
     partitions: Vec<Range<u64>>,
+    /// When processes were killed.
+    crashes: Vec<u64>,
     /// When machines were lost with their disks.
     lost_machines: Vec<u64>,
     /// When the operator had a node deliver the replicas that it had held back.
@@ -61,6 +63,15 @@ impl Faults {
     /// Whether the network is split at this time.
     pub(super) fn is_split(&self, at: u64) -> bool {
         self.partitions.iter().any(|partition| partition.contains(&at))
+    }
+
+    pub(super) fn add_crash(&mut self, now: u64) {
+        self.crashes.push(now);
+    }
+
+    /// Whether a process was killed before it had surely stored an answer of this time.
+    pub(super) fn is_just_before_crash(&self, at: u64) -> bool {
+        self.crashes.iter().any(|crash| (at..at + nanos(UNSAVED_TIME)).contains(crash))
     }
 
     /// Notes that a machine is lost with its disk.
