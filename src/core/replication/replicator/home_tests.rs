@@ -208,6 +208,24 @@ fn a_home_that_drains_in_a_partition_is_needed_until_another_node_has_taken_over
 }
 
 #[test]
+fn a_node_drains_although_the_home_has_asked_it_before_it_had_the_policy() {
+    let mut nodes = Nodes::new(3, Config::default());
+    nodes.set_home_policy(&[0]);
+    nodes.set_home_policy(&[1]);
+    nodes.set_once(2);
+
+    // Node 2 lacks the topic, so it does not ask. It hears of the claim on a new stream.
+    nodes.cut(1, 2);
+    nodes.reconnect(1, 2);
+    nodes.run(SECOND);
+    assert_eq!(nodes.role(2), HomeRole::Follows(NodeId(0)));
+
+    nodes.drain(2);
+    nodes.run(Config::default().home_timeout() + SECOND);
+    assert!(nodes.core(2).has_left_homes());
+}
+
+#[test]
 fn a_restarted_writer_sends_all_records_of_a_chapter_that_the_home_has_begun_to_take_over() {
     let mut nodes = Nodes::new(2, Config::default());
     let chapter = nodes.write_chapter(10, 10, 1);

@@ -77,7 +77,8 @@ impl Replicator {
 
         let has_retained = self.has_retained_for_home(topic, claim);
         let owes_answer = self.homes.follower_mut(topic)?.owes_answer();
-        let is_settled = is_done && !has_retained && is_listed && !owes_answer;
+        let lacks_request = self.is_leaving() && !self.ask_for_request(now, topic, home);
+        let is_settled = is_done && !has_retained && is_listed && !owes_answer && !lacks_request;
         let consumer_wait = self.homes.moves().consumer_wait(self.config.home_timeout());
         Some(Review {
             role,
@@ -85,6 +86,24 @@ impl Replicator {
             is_settled,
             is_overdue: false,
         })
+    }
+
+    /// A node may leave only when the home has confirmed its answer. But the home's request may have
+    /// come before the policy that gives the topic a home, and the claim later from a third node.
+    /// Returns whether a request has come, or will come.
+    fn ask_for_request(&mut self, now: Moment, topic: &TopicName, home: NodeId) -> bool {
+        let (is_connected, timeout) = (self.is_connected(home), self.config.home_timeout());
+        let Some(follower) = self.homes.follower_mut(topic) else { return true };
+        if follower.is_known_to_home() {
+            return true;
+        }
+        // The request of a new home is usually on its way.
+        if !is_connected || now.since(follower.since()) < timeout {
+            return false;
+        }
+        follower.note_question();
+        self.tell(now, topic, home, HomeStep::Asks);
+        true
     }
 
     /// Answers the home's request, or reports what is `left` to do.

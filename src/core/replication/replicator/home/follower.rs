@@ -15,6 +15,8 @@ pub(super) struct Follower {
     since: Moment,
     /// The home's request that this node has yet to answer.
     request: Option<u64>,
+    /// Whether the home has made a request under this claim, or was asked for one.
+    is_known_to_home: bool,
     reported_at: Option<Moment>,
     ids: IdsSent,
     /// Whether the home has confirmed the answer, on the present stream.
@@ -42,6 +44,7 @@ impl Follower {
         Self {
             since: now,
             request: None,
+            is_known_to_home: false,
             reported_at: None,
             ids: IdsSent::No,
             is_confirmed: false,
@@ -93,11 +96,20 @@ impl Follower {
         self.request.is_some()
     }
 
+    pub(super) const fn is_known_to_home(&self) -> bool {
+        self.is_known_to_home
+    }
+
+    pub(super) const fn note_question(&mut self) {
+        self.is_known_to_home = true;
+    }
+
     /// Takes the request or the confirmation of the home.
     pub(super) const fn note_step(&mut self, step: HomeStep) {
         match step {
             HomeStep::Gathers { request } => {
                 self.request = Some(request);
+                self.is_known_to_home = true;
                 self.reported_at = None;
                 self.is_confirmed = false;
             }
