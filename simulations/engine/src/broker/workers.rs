@@ -122,6 +122,8 @@ pub(crate) struct WorkerLedger {
     faults: Faults,
     /// When a node has last handed each job to a connection. A gateway may send it back unseen.
     pulled: BTreeMap<(u64, u32), u64>,
+    /// The id with which that last happened, by the number of the message.
+    pulled_ids: BTreeMap<u64, u64>,
     /// The message that was first delivered with each id, and the ids that several messages have.
     numbers: BTreeMap<u64, u64>,
     shared_ids: BTreeSet<u64>,
@@ -142,6 +144,7 @@ impl WorkerLedger {
             requests: Requests::default(),
             faults: Faults::default(),
             pulled: BTreeMap::new(),
+            pulled_ids: BTreeMap::new(),
             numbers: BTreeMap::new(),
             shared_ids: BTreeSet::new(),
             compactions: BTreeMap::new(),
@@ -184,6 +187,10 @@ impl WorkerLedger {
     /// and take back their last attempts.
     pub(crate) fn note_fault(&mut self, now: u64, lasts: Option<Duration>) {
         self.faults.add(now, lasts);
+    }
+
+    pub(crate) fn note_end(&mut self, now: u64) {
+        self.faults.add_end(now);
     }
 
     pub(crate) fn note_crash(&mut self, now: u64) {
@@ -312,7 +319,12 @@ impl WorkerLedger {
             // A seek takes a running job back, and may send it again before its FIN arrives.
             let has_crossed = self.requests.may_seek(channel, published.sent_at)
                 && self.pulled.get(&(number, channel)).is_some_and(|at| *at < finished_at);
-            if is_meant || has_crossed || self.requests.may_overtake_answer(channel, finished_at) {
+            // A start finds the deferred publishes again that a rewound channel has not passed.
+            let is_found_again = !published.delay.is_zero()
+                && self.requests.may_seek(channel, 0)
+                && self.faults.has_end_since(finished_at);
+            let is_overtaken = self.requests.may_overtake_answer(channel, finished_at);
+            if is_meant || has_crossed || is_found_again || is_overtaken {
                 return Ok(());
             }
             return broken(STAYS_FINISHED, format!("attempts={attempts} replays={replays}"));

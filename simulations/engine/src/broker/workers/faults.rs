@@ -26,6 +26,8 @@ pub(super) struct Faults {
     stops_in_turn: Vec<Range<u64>>,
     /// Those of `times` that belong to partitions.
     partitions: Vec<Range<u64>>,
+    /// When processes have ended, in whichever way.
+    ends: Vec<u64>,
     /// When processes were killed.
     crashes: Vec<u64>,
     /// When machines were lost with their disks.
@@ -63,6 +65,14 @@ impl Faults {
     /// Whether the network is split at this time.
     pub(super) fn is_split(&self, at: u64) -> bool {
         self.partitions.iter().any(|partition| partition.contains(&at))
+    }
+
+    pub(super) fn add_end(&mut self, now: u64) {
+        self.ends.push(now);
+    }
+
+    pub(super) fn has_end_since(&self, at: u64) -> bool {
+        self.ends.last().is_some_and(|end| at <= *end)
     }
 
     pub(super) fn add_crash(&mut self, now: u64) {

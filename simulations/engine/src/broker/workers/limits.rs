@@ -122,6 +122,7 @@ impl WorkerLedger {
         let number = message.number;
         let is_new = self.is_new((number, message.id), channel);
         self.pulled.insert((number, channel), now);
+        self.pulled_ids.insert(number, message.id);
         let ttls = Option::<Vec<_>>::from_iter(self.policies.iter().map(|rules| rules.message_ttl));
         let Some(ttl) = ttls.and_then(|all| all.into_iter().max()).filter(|_| is_new) else {
             return Ok(());

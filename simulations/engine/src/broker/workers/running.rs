@@ -161,6 +161,7 @@ impl WorkerLedger {
                 && !self.jobs.contains_key(&(number, channel))
                 && !self.may_be_dropped_on_request(number, channel)
                 && !deferred_id(number).is_some_and(is_of_other)
+                && !self.pulled_ids.get(&number).copied().is_some_and(is_of_other)
             {
                 let what =
                     format!("channel=c{channel} message={number} running={}", long.message.number);

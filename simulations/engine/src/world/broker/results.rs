@@ -48,6 +48,9 @@ impl World<'_> {
     /// Notes what a process that ends has dropped, and what it still has.
     pub(super) fn observe_end(&self, b: &mut Brokers, index: usize, process: &mut Process) {
         b.observer.process_ended(self.now);
+        if let Some(workers) = &mut b.workers {
+            workers.note_end(self.now);
+        }
         if b.named.is_none() {
             return;
         }
