@@ -7,7 +7,7 @@ use grapevine_broker::KnownChapter;
 use grapevine_gossip::NodeId;
 use grapevine_hooks::mutant;
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Position, Span};
 use tracing::{error, info, warn};
 
 use crate::places::Place;
@@ -101,7 +101,14 @@ impl<H: Host> Executor<'_, H> {
     fn read(self, chapter: &Chapter, to: NodeId, from: Position) {
         let mut bytes = Vec::new();
         let read = self.place(chapter).and_then(|place| {
-            self.with_log(chapter, &place, |log| log.read_span(from, SPAN_BYTES_MAX, &mut bytes))
+            self.with_log(chapter, &place, |log| {
+                // A retention may come after this node has freed all records. The other node must
+                // learn of that gap, as it would if a record followed it.
+                if from < log.start() && log.start() == log.end() {
+                    return Ok(Some(Span { index_base: from.seq, first: from, end: log.end() }));
+                }
+                log.read_span(from, SPAN_BYTES_MAX, &mut bytes)
+            })
         });
         let span = read.unwrap_or_else(|error| {
             error!(%chapter, %error, "cannot read messages to replicate them");
