@@ -332,8 +332,8 @@ fn seeds_with_rare_faults_of_brokers_pass() {
         ("everything", &[0x99_df95, 0x99_e647]),
         // A job is cancelled after a crash has taken its FIN.
         ("everything", &[0x99_fab3]),
-        // A delayed job after a seek and a restart; a job that waits for another with its id.
-        ("everything", &[0x9a_0d23, 0x9a_0eff]),
+        // A delayed job after a seek and a restart; jobs that share an id.
+        ("everything", &[0x9a_0d23, 0x9a_0eff, 0x9a_2317]),
         // A node drains that has freed its records before a retention came.
         ("everything", &[0x9a_1668]),
     ];

@@ -123,6 +123,18 @@ impl WorkerLedger {
         }
     }
 
+    /// Whether the late FIN of another job with the same id may have ended this job's last run.
+    pub(crate) fn may_have_taken_late_fin(&self, number: u64, channel: u32) -> bool {
+        let Some(job) = self.jobs.get(&(number, channel)) else { return false };
+        let Some(&pulled_at) = self.pulled.get(&(number, channel)) else { return false };
+        let others = self.jobs.iter().filter(|((other, of), _)| *other != number && *of == channel);
+        others.flat_map(|(_, other)| &other.histories).any(|(id, history)| {
+            job.histories.contains_key(id)
+                && history.last.began_at < pulled_at
+                && history.finished_at.is_some_and(|at| pulled_at < at)
+        })
+    }
+
     /// Notes that connections of workers have ended.
     pub(crate) fn lose(&mut self, is_lost: impl Fn(Worker) -> bool) {
         self.running.retain(|job| !is_lost(job.worker));

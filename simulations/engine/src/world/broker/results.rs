@@ -128,7 +128,9 @@ impl World<'_> {
         }
         if let Some(workers) = &b.workers {
             b.observer.excuse(|number, channel| {
-                workers.may_be_dropped_on_request(number, channel.unwrap_or(0))
+                let channel = channel.unwrap_or(0);
+                workers.may_be_dropped_on_request(number, channel)
+                    || workers.may_have_taken_late_fin(number, channel)
             });
         }
         if b.observer.misses_any() {
