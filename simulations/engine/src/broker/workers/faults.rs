@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use super::WorkerLedger;
 use crate::world::nanos;
 
 /// A fault may take the answers of this time before it, which were not stored or replicated yet.
@@ -159,5 +160,48 @@ impl Faults {
     pub(super) fn may_lose(&self, from: u64, to: u64) -> bool {
         self.outage_since.is_some_and(|since| since <= to)
             || self.times.iter().any(|fault| fault.start <= to && from < fault.end)
+    }
+}
+
+impl WorkerLedger {
+    /// Notes a crash or a partition, which `lasts` so long. It may repeat the jobs of that time,
+    /// and take back their last attempts.
+    pub(crate) fn note_fault(&mut self, now: u64, lasts: Option<Duration>) {
+        self.faults.add(now, lasts);
+    }
+
+    pub(crate) fn note_end(&mut self, now: u64) {
+        self.faults.add_end(now);
+    }
+
+    pub(crate) fn note_crash(&mut self, now: u64) {
+        self.faults.add_crash(now);
+    }
+
+    pub(crate) fn note_lost_machine(&mut self, now: u64) {
+        self.faults.add_lost_machine(now);
+    }
+
+    /// Notes that the operator has a node deliver the replicas that it has held back.
+    pub(crate) fn note_old_replicas(&mut self, now: u64) {
+        self.faults.add_old_replicas(now);
+    }
+
+    /// Notes that all nodes begin to stop, or with `false` that they run again.
+    pub(crate) fn note_outage(&mut self, now: u64, begins: bool) {
+        if begins { self.faults.begin_outage(now) } else { self.faults.end_outage(now) }
+    }
+
+    /// Notes that the nodes begin to stop one after another, which ends in an outage.
+    pub(crate) fn note_stops_in_turn(&mut self, now: u64) {
+        self.faults.begin_stops_in_turn(now);
+    }
+
+    pub(crate) fn note_partition(&mut self, now: u64, lasts: Duration) {
+        self.faults.add_partition(now, lasts);
+    }
+
+    pub(crate) fn note_standstill(&mut self, node: usize, now: u64, lasts: Duration) {
+        self.faults.add_standstill(node, now, lasts);
     }
 }

@@ -88,9 +88,9 @@ impl Replicator {
         })
     }
 
-    /// A node may leave only when the home has confirmed its answer. But the home's request may have
-    /// come before the policy that gives the topic a home, and the claim later from a third node.
-    /// Returns whether a request has come, or will come.
+    /// A node may leave only when the home has confirmed its answer. But the home's request may
+    /// have come before the policy that gives the topic a home, and the claim later from a third
+    /// node. Returns whether a request has come, or will come.
     fn ask_for_request(&mut self, now: Moment, topic: &TopicName, home: NodeId) -> bool {
         let (is_connected, timeout) = (self.is_connected(home), self.config.home_timeout());
         let Some(follower) = self.homes.follower_mut(topic) else { return true };
