@@ -197,12 +197,10 @@ fn other_programs_get_every_message_that_arrived() {
     }
 }
 
-/// Adds a script that uses the page's buttons after loading. Headless browsers draw no frames while
-/// idle, so timers replace them.
+/// Adds a script that uses the page's buttons after loading.
 fn with_hands(page: &str, script: &str) -> String {
-    let frames = "<script>requestAnimationFrame = draw => setTimeout(draw, 0, 0);</script></head>";
     let hands = format!("<script>setTimeout(() => {{{script}}}, 500);</script></body>");
-    page.replace("</head>", frames).replace("</body>", &hands)
+    page.replace("</body>", &hands)
 }
 
 #[test]

@@ -25,7 +25,9 @@ pub(crate) fn open(page: &str) -> Opened {
     let browser = browser().expect("Chromium is in PATH");
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("page.html");
-    std::fs::write(&file, page).expect("a file");
+    // A headless browser may draw no frame before its virtual time is over, so timers replace them.
+    let frames = "<script>requestAnimationFrame = draw => setTimeout(draw, 0, 0);</script></head>";
+    std::fs::write(&file, page.replace("</head>", frames)).expect("a file");
     let output = Command::new(browser)
         .args(["--headless=new", "--no-sandbox", "--disable-gpu", "--no-first-run"])
         .args(["--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND"])
