@@ -24,17 +24,26 @@ fn bench_measures_two_servers_and_leaves_no_topic_behind() {
     let first = Nsqd::start(&[]);
     let second = Nsqd::start(&[]);
     let against = format!("-against={}", second.http());
-    let small = "-rounds=1 -duration=100ms -messages=1000 -size=20 -batch=10 -topics=3 \
-        -connections=5 -channels=3 -rate=1000";
-    let mut flags: Vec<&str> = small.split_whitespace().collect();
-    flags.push(&against);
-    let outcome = run_to_exit(bench(&first, &flags));
-    assert_eq!((outcome.code, &*outcome.stderr), (Some(0), ""));
-    let seen: Value = serde_json::from_str(&outcome.stdout).expect("JSON");
-    assert_eq!(seen["complete"], json!(true));
-    assert_eq!(seen["servers"][1]["process"], json!(second.pid()));
+    let small = "-rounds=1 -messages=200 -size=20 -batch=10 -topics=3 -connections=5 -channels=3 \
+        -rate=1000";
+    let mut figures = Vec::new();
+    // A load fails if `-duration` is over before it has connected. So `-messages` ends the loads
+    // that publish. `topics` also idles for that time, and `latency` sends a planned number.
+    for workloads in [
+        ["-only=batches,fan-out,single,pipelined,http,connections", "-duration=1m"],
+        ["-only=topics", "-duration=3s"],
+        ["-only=latency", "-duration=100ms"],
+    ] {
+        let mut command = bench(&first, &workloads);
+        command.args(small.split_whitespace()).arg(&against);
+        let outcome = run_to_exit(command);
+        assert_eq!((outcome.code, &*outcome.stderr), (Some(0), ""));
+        let seen: Value = serde_json::from_str(&outcome.stdout).expect("JSON");
+        assert_eq!(seen["complete"], json!(true));
+        assert_eq!(seen["servers"][1]["process"], json!(second.pid()));
+        figures.extend_from_slice(seen["figures"].as_array().expect("a list"));
+    }
 
-    let figures = seen["figures"].as_array().expect("a list");
     for (workload, figure) in [
         ("batches", "publish_cpu_us"),
         ("batches", "consume_rate"),
@@ -54,7 +63,7 @@ fn bench_measures_two_servers_and_leaves_no_topic_behind() {
         let is_it = |it: &&Value| it["workload"] == workload && it["figure"] == figure;
         let values = figures.iter().find(is_it).map(|it| &it["values"]);
         let is_positive = |index| values.is_some_and(|it| it[index].as_f64() > Some(0.0));
-        assert!(is_positive(0) && is_positive(1), "{workload}, {figure}: {seen}");
+        assert!(is_positive(0) && is_positive(1), "{workload}, {figure}: {values:?}");
     }
     assert_eq!((topics(&first), topics(&second)), (json!([]), json!([])));
 }

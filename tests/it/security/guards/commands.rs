@@ -112,7 +112,8 @@ impl Operator<'_> {
         self.says("lookup spread", &last);
         self.says("key status", "key 2: all use it");
         self.says("simulate what-if --outage=power-cut", "power-cut");
-        let light = "-rounds=1 -messages=200 -duration=100ms -http-connections=2";
+        // The count ends each load, because a short time can be over before TLS has connected.
+        let light = "-rounds=1 -messages=10 -duration=1m -http-connections=2";
         self.says(&format!("bench -only=single,http {light}"), "HTTP, 2 connections");
         // These pass the caller's secret on to the nodes.
         for (address, request) in [
