@@ -6,7 +6,8 @@
 //! 1. The state of a deleted chapter. A start removes the folder.
 //! 2. The records, which are then synced.
 //! 3. A checkpoint of the topic that marks the chapter as a copy.
-//! 4. The real state. A start still removes the folder, unless originals are missing.
+//! 4. The attempts of the messages, and then the real state. A start still removes the folder,
+//!    unless originals are missing.
 //! 5. A checkpoint without the mark and the originals. Only then are their files removed.
 //!
 //! The messages are copied, and their files are not linked. A copy begins at record 0 and has only
@@ -19,7 +20,7 @@ use grapevine_broker::{Export, ExportSize, KnownChapter, LargeFile, Moving, Repl
 use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, ChapterState, HomeRole, Leaving};
-use grapevine_storage::{Batch, read_chapter_state};
+use grapevine_storage::{Batch, ProgressWrite, read_chapter_state};
 use tracing::info;
 
 use crate::home::HomeExport;
@@ -411,6 +412,12 @@ impl<H: Host> Executor<'_, H> {
             if export.is_empty() {
                 core.end_export(&export, None);
                 return Ok(if export.has_advanced() { Written::Skip } else { Written::Nothing });
+            }
+            // The journal forgets these attempts with the originals. After a crash, a failed job
+            // would otherwise look undelivered, so that it runs early or expires.
+            if !prior_attempts.is_empty() {
+                let attempts = ProgressWrite::whole(chapter.name(), &prior_attempts);
+                attempts.write_to(&host.chapter_disk(chapter)?, true)?;
             }
             // Under the topic's lock, so that no channel changes between the state and the drop.
             let state = ChapterState { channels, began_as_backlog, ..state };

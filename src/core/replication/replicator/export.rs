@@ -50,7 +50,8 @@ impl Replicator {
         }
     }
 
-    /// Becomes the primary of that chapter. Its records up to `end` and its `state` are synced.
+    /// Becomes the primary of that chapter. Its records up to `end`, its `state` and its attempts
+    /// are synced.
     pub fn add_exported(
         &mut self,
         now: Moment,

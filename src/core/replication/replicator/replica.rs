@@ -189,7 +189,6 @@ impl Replica {
         Self {
             role: RoleState::primary(now),
             divergence: DivergenceCheck::of_writer(),
-            progress_file: ProgressFile::lacking(&prior_attempts),
             prior_attempts,
             was_found_on_disk: false,
             ..Self::found(now, state, end)

@@ -26,11 +26,6 @@ pub(crate) struct ProgressFile {
 }
 
 impl ProgressFile {
-    /// The missing file of a replica that has attempts from its beginning.
-    pub(super) fn lacking(attempts: &ChannelAttempts) -> Self {
-        Self { is_behind: attempts.values().any(|it| !it.is_empty()), ..Self::default() }
-    }
-
     /// Notes that the file of the last process has attempts that no longer hold.
     pub(super) const fn note_outdated(&mut self) {
         self.is_behind = true;
