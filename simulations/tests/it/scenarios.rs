@@ -317,7 +317,7 @@ fn what_ships_passes_with_more_seeds_than_one() {
 fn seeds_with_rare_faults_of_brokers_pass() {
     // A swarm needs thousands of seeds to meet these cases. A change of frames or timers gives a
     // seed another course, so prefer a planted bug or a coverage point to a new one.
-    let rare: [(&str, &[u64]); 11] = [
+    let rare: [(&str, &[u64]); 12] = [
         // A compaction in a partition; a move that is given up.
         ("homes", &[0x2a51_bf75, 0x2a51_c48a, 0x2a51_c90a]),
         // Order after a power cut, a handover and a repair; attempts behind damage.
@@ -338,6 +338,8 @@ fn seeds_with_rare_faults_of_brokers_pass() {
         ("everything", &[0x9a_1668]),
         // A node crashes just after it has exported failed jobs.
         ("everything", &[0x9a_5866]),
+        // A node cancels a duplicate that it had kept for its worker while it was frozen.
+        ("everything", &[0x9a_5ecf]),
     ];
     for (name, seeds) in rare {
         let builtin = builtin::list().iter().find(|it| it.name == name).expect("a scenario");

@@ -87,6 +87,8 @@ struct History {
     has_failed: bool,
     /// Whether its first delivery came after a replay. It may have expired before that.
     began_in_replay: bool,
+    /// The node that has last frozen while one of its workers ran the job.
+    frozen_node: Option<usize>,
 }
 
 /// One delivery.

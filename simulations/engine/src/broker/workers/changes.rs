@@ -99,8 +99,11 @@ impl WorkerLedger {
         // A crash may take a FIN that the frozen replica has not got. The job then waits again.
         let is_fin_stored =
             history.finished_at.is_some_and(|at| !self.faults.is_just_before_crash(at));
+        // A node that wakes up keeps the jobs of its workers, even those finished elsewhere.
+        let is_duplicate = history.frozen_node == Some(node);
         // After an outage, only a node that is still down may know of that run.
         let has_run_elsewhere = is_fin_stored
+            && !is_duplicate
             && self.faults.has_stood_still(node, began_at)
             && !self.faults.is_in_outage();
         let is_replayed = self.requests.may_replay(channel, published, published.sent_at);

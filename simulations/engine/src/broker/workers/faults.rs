@@ -203,5 +203,6 @@ impl WorkerLedger {
 
     pub(crate) fn note_standstill(&mut self, node: usize, now: u64, lasts: Duration) {
         self.faults.add_standstill(node, now, lasts);
+        self.note_frozen_jobs(node);
     }
 }

@@ -135,6 +135,14 @@ impl WorkerLedger {
         })
     }
 
+    /// Notes which jobs the workers of a node have when it freezes.
+    pub(super) fn note_frozen_jobs(&mut self, node: usize) {
+        for running in self.running.iter().filter(|it| it.worker.0 == node) {
+            let job = self.jobs.entry((running.message.number, running.channel)).or_default();
+            job.histories.entry(running.message.id).or_default().frozen_node = Some(node);
+        }
+    }
+
     /// Notes that connections of workers have ended.
     pub(crate) fn lose(&mut self, is_lost: impl Fn(Worker) -> bool) {
         self.running.retain(|job| !is_lost(job.worker));
