@@ -8,8 +8,16 @@ use std::io;
 
 use rustix::io::{Errno, retry_on_intr};
 
+#[cfg(test)]
+thread_local! {
+    /// How often this thread has called [`sync_data`].
+    pub(crate) static DATA_SYNCS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 /// Syncs the content of a file, and what is needed to read it.
 pub(crate) fn sync_data(file: &File) -> io::Result<()> {
+    #[cfg(test)]
+    DATA_SYNCS.set(DATA_SYNCS.get() + 1);
     file.sync_data().or_else(|error| fsync_if_refused(file, error))
 }
 

@@ -368,7 +368,11 @@ impl Disk for DirDisk {
 
     fn reopen(&self) -> Self {
         let Shared { dir, open_files, folder, .. } = &*self.shared;
-        Self::with(dir.clone(), Arc::clone(open_files), folder.clone())
+        let reopened = Self::with(dir.clone(), Arc::clone(open_files), folder.clone());
+        // This disk may write into preallocated space, and the new one does not hear of that. So
+        // the new one must not skip the sync of a file whose length is the same.
+        reopened.shared.changes_in_place.store(true, Ordering::SeqCst);
+        reopened
     }
 }
 
@@ -513,6 +517,21 @@ mod tests {
         disk.replace("state", b"x", true).unwrap();
         let owner = |name| top.path().join(name).metadata().unwrap().uid();
         assert_eq!(["a", "a/b", "a/b/log", "a/b/state"].map(owner), [owner("."); 4]);
+    }
+
+    #[test]
+    fn a_reopened_disk_syncs_what_the_first_one_writes_into_preallocated_space() {
+        let top = tempfile::tempdir().unwrap();
+        let disk = DirDisk::new(top.path());
+        disk.append("log", 0, b"a").unwrap();
+        let reopened = disk.reopen();
+        disk.preallocate("log", 4096).unwrap();
+        for at in 1..4 {
+            disk.append("log", at, b"b").unwrap();
+            let before = crate::device::DATA_SYNCS.get();
+            reopened.sync_handle(&["log"]).sync().unwrap();
+            assert_eq!(crate::device::DATA_SYNCS.get(), before + 1, "byte {at}");
+        }
     }
 
     #[test]
