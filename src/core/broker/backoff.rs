@@ -19,6 +19,17 @@ impl Backoff {
     /// The longest delay: 30 days.
     pub const DELAY_MAX: Duration = Duration::from_secs(30 * 86_400);
 
+    /// The delays after a lost worker, in a channel whose policy says nothing about failures.
+    ///
+    /// go-nsq, pynsq and gnsq finish a sixth delivery without running it. With these delays that
+    /// comes after five minutes, as with nsqd. Two deployments in a row cost no delay.
+    pub(crate) const LOST_DELAYS: Self = {
+        let mut millis = [0; Self::DELAYS_MAX];
+        millis[2] = 60_000;
+        millis[3] = 120_000;
+        Self { millis, len: 4 }
+    };
+
     /// Returns `None` if there is no delay, or if the delays are too many or too long.
     pub fn new(delays: &[Duration]) -> Option<Self> {
         if delays.is_empty() || delays.iter().any(|delay| *delay > Self::DELAY_MAX) {

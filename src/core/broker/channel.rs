@@ -481,10 +481,10 @@ impl Channel {
         self.consumers.set_ready(consumer, rdy);
     }
 
-    /// Removes a consumer, and takes its messages back at once. `is_exiting` says that the node has
-    /// closed the connection.
+    /// Removes a consumer, and takes its messages back. `is_exiting` says that the node has closed
+    /// the connection.
     ///
-    /// nsqd lets them time out, which only delays them.
+    /// nsqd lets them time out. Here they wait only as long as `Job::settle` says.
     pub(crate) fn remove_consumer(
         &mut self,
         id: ConsumerId,

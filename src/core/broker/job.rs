@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_leases::Disconnect;
 
-use crate::Rules;
+use crate::{Backoff, Rules};
 
 /// The number of lost workers after which a message is delivered alone, unless its last attempt
 /// comes sooner. One loss is usually a deployment, and should not slow a worker down.
@@ -95,6 +95,11 @@ impl Job {
                 let job = self.interrupted(rules.max_attempts);
                 (job, backoff(job))
             }
+            End::Lost(Disconnect::WorkerWithOne | Disconnect::WorkerWithSeveral)
+                if rules.uses_lost_delays() =>
+            {
+                (self, Backoff::LOST_DELAYS.delay(id, self.attempts))
+            }
             End::Lost(why) => {
                 let (job, has_failed) = self.lost(why, rules);
                 (job, if has_failed { backoff(job) } else { Duration::ZERO })
@@ -146,6 +151,31 @@ mod tests {
         ] {
             let (job, delay) = Job::with_attempts(3).settle(1, end, &rules);
             assert_eq!((job.attempts(), delay), (attempts, Duration::ZERO), "{end:?}");
+        }
+    }
+
+    /// The whole minutes that a message waits after each of its first five deliveries.
+    fn minutes_after(end: End, rules: &Rules) -> Vec<u64> {
+        let delay = |attempts| Job::with_attempts(attempts).settle(1, end, rules).1;
+        (1..=5).map(|attempts| delay(attempts).as_secs() / 60).collect()
+    }
+
+    #[test]
+    fn a_crash_loop_brings_no_sixth_delivery_within_five_minutes() {
+        for why in [Disconnect::WorkerWithOne, Disconnect::WorkerWithSeveral] {
+            assert_eq!(minutes_after(End::Lost(why), &Rules::default()), [0, 0, 1, 2, 2]);
+        }
+    }
+
+    #[test]
+    fn a_stop_a_lost_gateway_and_a_policy_return_messages_without_those_delays() {
+        for why in [Disconnect::Stop, Disconnect::Gateway] {
+            assert_eq!(minutes_after(End::Lost(why), &Rules::default()), [0; 5]);
+        }
+        let with_backoff = Rules { backoff: Backoff::new(&[Duration::ZERO]), ..Rules::default() };
+        let with_limit = Rules { max_attempts: Some(9), ..Rules::default() };
+        for rules in [with_backoff, with_limit] {
+            assert_eq!(minutes_after(End::Lost(Disconnect::WorkerWithOne), &rules), [0; 5]);
         }
     }
 }

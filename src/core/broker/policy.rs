@@ -97,6 +97,13 @@ impl Rules {
         }
     }
 
+    /// Whether the messages of a lost worker wait for [`Backoff::LOST_DELAYS`]. A policy with
+    /// `backoff` or `max_attempts` has its own answer to a crash loop.
+    pub(crate) fn uses_lost_delays(&self) -> bool {
+        mutant!(ReturnsLostMessagesAtOnce, return false);
+        self.backoff.is_none() && self.max_attempts.is_none()
+    }
+
     /// Whether these rules limit the deliveries of a channel.
     pub const fn throttles(&self) -> bool {
         self.max_rate.is_some() || self.max_in_flight.is_some()

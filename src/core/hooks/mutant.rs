@@ -423,6 +423,10 @@ mutants! {
         "a node that returns after its forget_after does not hold its replicas back",
     F06 ForgetsDeletionsWithNodes Fleet
         "deletions are remembered only for forget_after",
+    F07 ReturnsLostMessagesAtOnce Fleet
+        "the messages of a consumer that crashes again and again come back at once each time",
+    F08 TailConsumesBacklog Fleet
+        "the channel of nsq_tail takes the backlog of a topic that has no other channel",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

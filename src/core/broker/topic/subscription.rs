@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use grapevine_storage::Disk;
+use tracing::warn;
 
 use crate::clock::Now;
 use crate::topic::{Topic, Wakes};
@@ -65,7 +66,16 @@ impl<D: Disk> Topic<D> {
         let is_ephemeral =
             self.channels.get_key_value(channel).is_some_and(|it| it.0.is_ephemeral());
         let Some(found) = self.channels.get_mut(channel) else { return Unsubscribed::Stays };
+        let deferred_before = found.pending().deferred_len();
         let was_subscribed = found.remove_consumer(consumer, self.is_exiting, now, wakes);
+        let delayed = found.pending().deferred_len().saturating_sub(deferred_before);
+        if delayed > 0 && found.rules().uses_lost_delays() {
+            warn!(
+                topic = %self.name, channel, messages = delayed,
+                "consumers were lost again and again with these messages, which now wait for a \
+                 minute or two; `grapevine retry` ends the wait"
+            );
+        }
         let was_last = was_subscribed && found.consumers().len() == 0;
         self.next_due = self.next_due.min(found.next_due());
         self.note_free_key(channel);
