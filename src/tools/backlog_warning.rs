@@ -1,13 +1,13 @@
 //! What `nsq_tail` and `grapevine sub` do before their channel would take a backlog.
 //!
-//! A topic keeps its messages for its first channel. If that is the ephemeral channel of a tail,
-//! they are gone with it.
+//! A topic keeps its messages for its first channel. If that is ephemeral, they are gone with it.
+//! Grapevine's nodes spare the backlog from the channel of a tail, but a stock nsqd does not.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use grapevine_admin::words::counted;
-use grapevine_broker::DEAD_SUFFIX;
+use grapevine_broker::{DEAD_SUFFIX, only_watches};
 use grapevine_client::{Lookup, Subscription};
 use grapevine_net::task::Tasks;
 use grapevine_protocol::documents::{LookupDocument, Producer, TopicStats};
@@ -107,6 +107,10 @@ fn warning(tool: &str, subscription: &Subscription, backlog: Backlog) -> Option<
                  them all, and {loss}; {advice}"
             ))
         }
+        Backlog::Unknown if only_watches(topic, channel) => Some(format!(
+            "if topic {topic} has no channel at a stock nsqd, {tool} takes its whole backlog there \
+             and drops what it does not print"
+        )),
         Backlog::Unknown if channel.is_ephemeral() => Some(format!(
             "if topic {topic} has no channel, {tool} takes its whole backlog and drops what it \
              does not print; {advice}"
@@ -117,9 +121,10 @@ fn warning(tool: &str, subscription: &Subscription, backlog: Backlog) -> Option<
 
 async fn backlog_of(subscription: &Subscription, servers: &Servers) -> Backlog {
     let Subscription { topic, channel, .. } = subscription;
-    // Grapevine leaves dead letters where they are when an ephemeral channel reads them.
-    let only_reads = topic.ends_with(DEAD_SUFFIX) && channel.is_ephemeral();
-    let unknown = if only_reads { Backlog::Nothing } else { Backlog::Unknown };
+    let only_reads = only_watches(topic, channel);
+    // Only Grapevine's nodes have dead letters. Any other topic may be at a stock nsqd.
+    let is_safe = only_reads && topic.ends_with(DEAD_SUFFIX);
+    let unknown = if is_safe { Backlog::Nothing } else { Backlog::Unknown };
     let Some(found) = look_up(subscription, servers).await else { return unknown };
     let mut nodes = Vec::from_iter(found.producers.iter().map(Producer::http_address));
     nodes.sort_unstable();

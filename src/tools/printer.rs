@@ -26,7 +26,8 @@ const MARGIN: usize = 8;
 /// Time for which a reader that does not read can delay the end of the tool.
 const END_WAIT: Duration = Duration::from_secs(5);
 
-/// A name for a channel that ends with its consumer.
+/// A name for a channel that ends with its consumer. Nodes know this form from NSQ's `nsq_tail`,
+/// and let such a channel consume no backlog.
 pub(super) fn temporary_channel() -> ChannelName {
     let name = format!("tail{:06}#ephemeral", rand::random_range(0..999_999));
     ChannelName::new(&name).expect("letters, digits and the suffix make a name")

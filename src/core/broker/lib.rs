@@ -31,7 +31,7 @@
 //!   `a_message_that_fails_too_often_is_a_dead_letter_also_after_a_crash`.
 //! - Backoffs, rejections, isolation and the limits on deliveries keep their promises (J1 to J5):
 //!   `grapevine simulate swarm jobs`, `job_tests.rs` and `tests/it/queues/consumers/jobs.rs`.
-//! - An ephemeral channel consumes no dead letter: `topic/watchers.rs`.
+//! - An ephemeral channel consumes no dead letter, and `nsq_tail` no backlog: `topic/watchers.rs`.
 
 #[macro_use]
 extern crate grapevine_hooks;
@@ -145,6 +145,7 @@ pub use topic::returned::origin_of_return;
 pub use topic::seek::{Coverage, Moved, Seek, Target};
 pub use topic::stats::{ChannelStats, ConsumerStats, TopicStats};
 pub use topic::subscription::{SubscribeError, Unsubscribed};
+pub use topic::watchers::only_watches;
 pub use topic::{Deleted, PublishError, Settings, Topic, Wakes};
 pub use topology::Topology;
 pub use worker_state::WorkerState;

@@ -33,8 +33,8 @@ impl<'a> Channels<'a> {
         self.topic.core.lock().channel_names().cloned().collect()
     }
 
-    /// The channels that take messages out of the topic, sorted. Ephemeral channels only read dead
-    /// letters.
+    /// The channels that take messages out of the topic, sorted. That leaves out `nsq_tail`, and
+    /// the ephemeral channels of dead letters.
     pub(crate) fn consuming(self) -> Vec<ChannelName> {
         self.topic.core.lock().consuming_channels().cloned().collect()
     }

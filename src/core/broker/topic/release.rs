@@ -37,7 +37,7 @@ impl<D: Disk> Topic<D> {
             let mut deferred = &deferred[..];
             let mut kept = to.seq - from.seq;
             if name.is_ephemeral() || self.name.is_ephemeral() {
-                // It may have read dead letters before their release (see `watchers`).
+                // It may have read the backlog before its release (see `watchers`).
                 from = channel.cursors().get(id).map_or(from, |cursor| cursor.end.max(from));
                 deferred = &deferred[deferred.partition_point(|it| it.pending.position < from)..];
                 // With a queue of 0 only waiting consumers get messages, as in nsqd.
@@ -71,7 +71,7 @@ impl<D: Disk> Topic<D> {
         let from = std::mem::replace(&mut log.high_watermark, to);
         log.deferred.retain(|publish| publish.pending.position >= to);
         for channel in self.channels.values_mut() {
-            // An ephemeral channel may have read dead letters before their release.
+            // An ephemeral channel may have read the backlog before its release.
             let next = channel.cursors().get(id).map_or(from, |cursor| cursor.next.max(from));
             channel.skip(id, next.seq, to);
         }

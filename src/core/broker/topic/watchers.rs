@@ -1,12 +1,13 @@
-//! Ephemeral channels of a dead-letter topic. They read its letters without consuming them.
+//! Ephemeral channels that read the backlog of a topic without consuming it: the channel of
+//! `nsq_tail`, and any ephemeral channel of a dead-letter topic.
 //!
-//! On other topics the first channel takes the backlog, as in NSQ. Inspecting dead letters with
-//! `nsq_tail` would thus destroy them all. So a dead-letter topic holds its messages back until it
-//! has a durable channel, and meanwhile its ephemeral channels read ahead of `high_watermark`.
+//! In NSQ the first channel takes the backlog, so a look at a new topic would destroy it. Here the
+//! topic holds its messages back until it has another channel, and meanwhile these channels read
+//! ahead of `high_watermark`.
 //!
 //! The saved state is therefore that of a topic without a channel.
 
-use grapevine_protocol::ChannelName;
+use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Disk, LogId};
 
 use crate::DEAD_SUFFIX;
@@ -16,8 +17,7 @@ use crate::topic::{Topic, Wakes};
 impl<D: Disk> Topic<D> {
     /// The channels that take messages out of the topic, in the order of their names.
     pub fn consuming_channels(&self) -> impl Iterator<Item = &ChannelName> {
-        let has_dead_letters = self.name.ends_with(DEAD_SUFFIX);
-        self.channels.keys().filter(move |name| !(has_dead_letters && name.is_ephemeral()))
+        self.channels.keys().filter(|channel| !only_watches(&self.name, channel))
     }
 
     /// Whether the topic holds its messages back until a channel that consumes them is created.
@@ -51,6 +51,25 @@ impl<D: Disk> Topic<D> {
             self.next_due = self.next_due.min(channel.next_due());
         }
     }
+}
+
+/// Whether a channel reads the backlog of its topic without consuming it.
+#[inline] // for each publish
+pub fn only_watches(topic: &TopicName, channel: &ChannelName) -> bool {
+    // An ephemeral topic keeps nothing for a later channel.
+    if !channel.is_ephemeral() || topic.is_ephemeral() {
+        return false;
+    }
+    topic.ends_with(DEAD_SUFFIX) || is_tail(channel)
+}
+
+/// Whether a channel has a name that `nsq_tail` makes up: `tail`, six digits and `#ephemeral`.
+///
+/// Source: apps/nsq_tail/nsq_tail.go (nsq 3103474b).
+fn is_tail(channel: &str) -> bool {
+    mutant!(TailConsumesBacklog, return false);
+    let number = channel.strip_prefix("tail").and_then(|rest| rest.strip_suffix("#ephemeral"));
+    number.is_some_and(|it| it.len() == 6 && it.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 #[cfg(test)]
@@ -140,10 +159,35 @@ mod tests {
     }
 
     #[test]
-    fn on_other_topics_an_ephemeral_channel_takes_the_backlog() {
+    fn nsq_tail_leaves_the_backlog_to_the_first_consumer() {
+        let tail = "tail012345#ephemeral";
+        let ids = IdSource::new(1, 0);
         let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-        publish(&mut topic, &IdSource::new(1, 0), &["a"], 0);
-        channel(&mut topic, TAIL);
-        assert_eq!(topic.depth(), 0);
+        publish(&mut topic, &ids, &["a"], 0);
+        channel(&mut topic, tail);
+        consumer(&mut topic, tail, BY, 10);
+        publish(&mut topic, &ids, &["b"], 0);
+        assert_eq!(drain(&mut topic, tail, NOW), ["a", "b"]);
+        topic.unsubscribe(tail, BY, NOW, &mut Wakes::default());
+
+        channel(&mut topic, "billing");
+        consumer(&mut topic, "billing", BY, 10);
+        assert_eq!(drain(&mut topic, "billing", NOW), ["a", "b"]);
+    }
+
+    #[test]
+    fn any_other_channel_takes_the_backlog_and_so_does_nsq_tail_on_an_ephemeral_topic() {
+        for (topic, name) in [
+            ("t", TAIL),
+            ("t", "tail012345"),
+            ("t", "tail01234#ephemeral"),
+            ("t", "tailoring1#ephemeral"),
+            ("t#ephemeral", "tail012345#ephemeral"),
+        ] {
+            let mut topic = topic_named(topic, &MemoryDisk::default(), 100);
+            publish(&mut topic, &IdSource::new(1, 0), &["a"], 0);
+            channel(&mut topic, name);
+            assert_eq!(topic.depth(), 0, "{name}");
+        }
     }
 }
