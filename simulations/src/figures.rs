@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_format::counted;
 
 use crate::metric::Amount;
-use crate::plan::Plan;
+use crate::plan::{Plan, STOCK_POLL};
 use crate::results::{Figures, Results};
 use crate::text;
 
@@ -192,7 +192,28 @@ pub(crate) fn loss(results: &Results) -> Option<String> {
 
 /// Why a run with named topics may have no message at all.
 pub(crate) const WHEN_CLIENTS_PUBLISH: &str =
-    "Clients publish from 5 s until run.heal, which by default is the end of the last fault.";
+    "Clients publish from 5 s until run.heal, or without it until 20 s after the last fault.";
+
+/// Says how the consumers behave, because the waits of messages depend on that.
+pub(crate) fn consumers(plan: &Plan) -> Option<String> {
+    let broker = plan.broker.as_ref().filter(|it| !it.gateway && it.consumers > 0)?;
+    let Some(stock) = broker.stock else {
+        return Some(format!(
+            "Consumers find a node within seconds. Stock clients can take {}; \
+             broker.consumer_poll sets that.",
+            text::time(STOCK_POLL)
+        ));
+    };
+    let mut text = format!("Consumers poll a lookup every {}", text::time(stock.poll));
+    match stock.max_in_flight.or(broker.has_users_topics().then_some(plan.nodes)) {
+        Some(count) => text += &format!(", and have a max_in_flight of {count}."),
+        None => text += ", and half of them have a max_in_flight of 1.",
+    }
+    if !broker.has_users_topics() {
+        text += " When the load has ended, they find all nodes within seconds.";
+    }
+    Some(text)
+}
 
 /// Says how the load of named topics was scaled, if it was.
 pub(crate) fn scaling(plan: &Plan) -> Option<String> {

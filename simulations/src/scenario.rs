@@ -5,6 +5,7 @@
 //! `docs/internals/simulator.md` explains the usual ones.
 
 pub mod axis;
+mod broker;
 pub mod builtin;
 mod chaos;
 mod deployment;

@@ -17,7 +17,6 @@ mod reduce;
 mod scenario_file;
 
 pub(crate) use self::advice::advice;
-pub(crate) use self::cluster::STOCK_POLL;
 pub use self::cluster::{Backlog, Cluster, Node, Safety, Settings, Topic};
 pub(crate) use self::outage::{Outage, Selection};
 pub(crate) use self::reduce::reduce;

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `process` | one process and its topics |
 //! | `store`, `disk_space` | its data path, what faults leave of it, and its size |
-//! | `clients` | consumers and their connections |
+//! | `clients` | consumers, their connections, and the RDY of client libraries |
 //! | `gateways` | with `gateway`: the sessions of consumers, and their legs to the nodes |
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
@@ -367,7 +367,7 @@ impl Brokers {
 const LAST_OPENING: f64 = 0.9;
 
 /// Highest RDY of a consumer.
-const RDY_MAX: usize = 8;
+pub(crate) const RDY_MAX: usize = 8;
 
 /// RDY of a consumer of a named topic at a gateway. Its jobs take time, and run side by side.
 const NAMED_GATEWAY_RDY: u64 = 200;
@@ -395,7 +395,7 @@ pub(crate) fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain)
                     (None, _) => 1 + draw.pick(0, RDY_MAX) as u64,
                 };
                 let links = BTreeMap::new();
-                clients.consumers.push(Consumer { topic, channel, rdy, links });
+                clients.consumers.push(Consumer { topic, channel, rdy, links, stock: None });
             }
         }
     }
@@ -421,6 +421,7 @@ pub(crate) const WEEK: u64 = 14;
 pub(crate) const SEEK: u64 = 15;
 pub(crate) const LATE_CHANNEL: u64 = 16;
 const DISK_SIZE: u64 = 17;
+pub(crate) const STOCK: u64 = 18;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

@@ -286,7 +286,6 @@ impl Format {
 
 /// Flags of `simulate mutants`.
 #[derive(Clone, Debug, Args)]
-#[command(after_long_help = "Deprecated:\n      --shelf  Another name for --bug-set")]
 pub struct MutantsArgs {
     /// The scenario to run; without one, each bug gets the one that finds it soonest
     pub scenario: Option<String>,
@@ -294,7 +293,7 @@ pub struct MutantsArgs {
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub sets: Vec<String>,
     /// The set of planted bugs to look for
-    #[arg(long, alias = "shelf", value_name = "SET", value_enum, default_value = "first")]
+    #[arg(long, value_name = "SET", value_enum, default_value = "first")]
     pub bug_set: SetName,
     /// Look only for this bug, such as M07; may be given several times
     #[arg(long, value_name = "ID", value_delimiter = ',')]
@@ -384,7 +383,6 @@ fn stop(text: &str) -> Result<Stop, String> {
 
 /// Flags of `simulate report`.
 #[derive(Clone, Debug, Args)]
-#[command(after_long_help = "Deprecated:\n      --fidelity  Has no effect")]
 pub struct ReportArgs {
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is the help text")]
     /// A scenario with [report]; its metrics along one axis replace the standard report
@@ -395,9 +393,6 @@ pub struct ReportArgs {
     /// What is measured.
     #[command(flatten)]
     pub settings: convergence::Settings,
-    /// Has no effect
-    #[arg(long, hide = true, value_name = "FILE")]
-    pub fidelity: Option<PathBuf>,
     /// Also write the report as a self-contained HTML page
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,

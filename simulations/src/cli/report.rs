@@ -146,8 +146,6 @@ fn json_of(report: &Report) -> Value {
         "took_s": report.took.as_secs_f64(),
         "lines": lines.collect::<Vec<_>>(),
         "broken": broken.collect::<Vec<_>>(),
-        // Kept because readers of this format expect the key.
-        "fidelity": [],
     })
 }
 

@@ -118,7 +118,10 @@ pub(super) fn of_messages(plan: &Plan, results: &Results) -> String {
     if plan.expect.out_of_order.is_some() && expect::lacks_order(plan) {
         text += "No channel has the policy in_order, so out_of_order checks nothing.\n";
     }
-    text + &figures::scaling(plan).map(|it| it + "\n").unwrap_or_default()
+    for note in [figures::consumers(plan), figures::scaling(plan)].into_iter().flatten() {
+        text += &format!("{note}\n");
+    }
+    text
 }
 
 /// The head of a table with many columns. Labels have a word or two in each line.

@@ -14,11 +14,12 @@ use super::what_if_args::WhatIfArgs;
 use super::{Ending, Verdict, summary};
 use crate::figures::Publishers;
 use crate::plan::Durability;
+use crate::plan::STOCK_POLL;
 use crate::render::{self, Recording};
 use crate::results::Figures;
 use crate::scenario::CONSUMER_LAG;
 use crate::swarm::in_threads;
-use crate::what_if::{self, Cluster, Outage, Played, Rehearsal, STOCK_POLL, Safety, Selection};
+use crate::what_if::{self, Cluster, Outage, Played, Rehearsal, Safety, Selection};
 use crate::{figures, text};
 
 /// Width of the sentences below the table, in characters.

@@ -11,7 +11,7 @@ use super::nodes::NodeSet;
 use crate::plan::{BrokerPlan, Deployment, Durability, Everything, NamedTopic, NodeSettings};
 
 /// The keys of the random load, with what takes their place.
-const OF_RANDOM_LOAD: [(&str, &str); 21] = [
+const OF_RANDOM_LOAD: [(&str, &str); 22] = [
     ("everything", "it draws a topic and its policies itself"),
     ("publish", "give each topic a rate"),
     ("channels", "name the channels of each topic"),
@@ -31,13 +31,14 @@ const OF_RANDOM_LOAD: [(&str, &str); 21] = [
     ("backoff", "their deliveries are not paced"),
     ("max_rate", "their deliveries are not paced"),
     ("max_in_flight", "their deliveries are not paced"),
+    ("fixed_consumers", "their consumers ask a lookup"),
     ("safety", "set min_replicas"),
     ("hands_over", "draining nodes always hand them over"),
 ];
 
 /// The keys that need named topics.
-const OF_NAMED_TOPICS: [&str; 6] =
-    ["policies", "node", "consumer_lag", "consumer_poll", "replication_timeout", "mem_queue_size"];
+const OF_NAMED_TOPICS: [&str; 5] =
+    ["policies", "node", "consumer_lag", "replication_timeout", "mem_queue_size"];
 
 /// The keys that `everything` draws itself, or that its rules cannot judge.
 const NOT_WITH_EVERYTHING: [&str; 14] = [
@@ -72,7 +73,9 @@ pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Ch
         table.get(name).only_if(false, format!("it does not go with named topics: {instead}"))?;
     }
     let message = "a gateway follows the nodes itself: leave this key out";
-    table.get("consumer_poll").only_if(!broker.gateway, message)?;
+    for name in ["consumer_poll", "consumer_max_in_flight"] {
+        table.get(name).only_if(!broker.gateway, message)?;
+    }
     let text = table.get("policies").string().unwrap_or_default();
     let policies = grapevine_syntax::parse_policies(text);
     let policies = policies.or_else(|why| table.get("policies").refuse(why))?;
@@ -83,7 +86,6 @@ pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Ch
         policies: text.to_owned(),
         nodes: nodes(&table.get("node"), node_set, &broker)?,
         consumer_lag: table.or("consumer_lag", CONSUMER_LAG),
-        consumer_poll: Some(table.or("consumer_poll", Duration::ZERO)).filter(|it| !it.is_zero()),
         replication_timeout: table.or("replication_timeout", Duration::from_secs(1)),
         mem_queue_size: table.or("mem_queue_size", 10_000),
     };

@@ -11,11 +11,8 @@ use super::drawn::{Drawn, PlanRng, When};
 use super::error::Checked;
 use super::key::Key;
 use super::nodes::{NodeSet, Nodes};
-use super::{chaos, deployment, faults, links, span, timing};
-use crate::plan::{
-    BrokerPlan, Durability, Expect, Fault, HomePolicy, Knobs, Link, LinkRule, Plan, QueuePolicy,
-    TimedFault, Workload,
-};
+use super::{broker, chaos, faults, links, span, timing};
+use crate::plan::{Expect, Fault, Knobs, Link, LinkRule, Plan, TimedFault, Workload};
 
 /// The newest version of the format.
 const VERSION: u32 = 2;
@@ -27,6 +24,9 @@ const CHAOS_BEGINS: Duration = Duration::from_secs(5);
 const CHAOS_ENDS: Duration = Duration::from_secs(35);
 /// Default time from the healing to the end of the run.
 const AFTER_HEAL: Duration = Duration::from_secs(30);
+/// Default time for which publishers go on after the last fault. A node that this fault has
+/// brought gets messages only then.
+const LOAD_AFTER_HEAL: Duration = Duration::from_secs(20);
 /// Assumed duration of a fault without an end, if the file has no time of healing. A dead node is
 /// given up and forgotten within this time.
 const FAULT_LASTS: Duration = Duration::from_secs(30);
@@ -71,8 +71,8 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
     let starts = starts(&cluster, node_set)?;
     let mut faults = listed_faults(&file, &context)?;
     let brokers = file.get("broker");
-    let broker = file.has("broker").then(|| checked_broker(&brokers, node_set, file_version));
-    let broker = broker.transpose()?;
+    let broker = file.has("broker").then(|| broker::checked(&brokers, node_set, file_version));
+    let mut broker = broker.transpose()?;
     timing::shorten_forestalled(&mut faults);
     let over = faults.iter().map(|it| it.at + length(it).unwrap_or(FAULT_LASTS)).max();
     let drawn = chaos::draw(&context, &file.get("chaos"))?;
@@ -87,6 +87,9 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
     let is_random = core.value().map(Nodes::of) == Some(Ok(Nodes::Random));
     let core = node_set.select_some(&core)?;
     let core = core.map(|core| if is_random { with_a_seed(core, &context.seeds) } else { core });
+    if let Some(broker) = broker.as_mut().filter(|_| file_version > 1 && !faults.is_empty()) {
+        broker.load_after_heal = load_after_heal(&run, heal_at, end);
+    }
 
     // With the timeouts of a real node, a short run would end before its messages can be checked.
     let settle_time = broker.as_ref().and_then(|broker| match broker.deployment {
@@ -227,6 +230,13 @@ fn heal_at(run: &Key<'_>, over: Option<Duration>, starts: &[Option<Duration>]) -
     fixed(&run.get("heal")).unwrap_or_else(|| started.max(over.unwrap_or_else(without_faults)))
 }
 
+/// How long publishers go on after the last fault. With `run.heal`, the file says when they stop.
+fn load_after_heal(run: &Key<'_>, heal_at: Option<Duration>, end: Option<Duration>) -> Duration {
+    let Some(heal_at) = heal_at.filter(|_| !run.has("heal")) else { return Duration::ZERO };
+    // Consumers need the other half of the time that is left.
+    end.map_or(LOAD_AFTER_HEAL, |end| LOAD_AFTER_HEAL.min(end.saturating_sub(heal_at) / 2))
+}
+
 /// Duration of a fault, if set.
 fn length(timed: &TimedFault) -> Option<Duration> {
     let length = match &timed.fault {
@@ -309,107 +319,6 @@ pub(super) fn variant<T: Copy + DeserializeOwned>(key: &Key<'_>, choices: &[T]) 
     match key.string()? {
         "any" => Some(choices[key.pick(choices.len())]),
         name => toml::Value::from(name).try_into().ok(),
-    }
-}
-
-/// Reads `[broker]`, and refuses keys that contradict each other.
-fn checked_broker(table: &Key<'_>, node_set: &NodeSet, version: u32) -> Checked<BrokerPlan> {
-    let message = "it names the policy itself: leave out broker.policy";
-    table.get("homes").only_if(!table.has("policy"), message)?;
-    let message = "cluster.zones has the zones already: leave this key out";
-    table.get("zones").only_if(node_set.zones.is_empty(), message)?;
-    check_replays(table)?;
-    deployment::add(table, node_set, broker(table, version))
-}
-
-/// Refuses replays without a retention, and beside keys whose rules do not know replays.
-fn check_replays(table: &Key<'_>) -> Checked {
-    let has_retention = table.has("retention");
-    table.get("retention").must_last()?;
-    for name in ["retention_at", "seeks", "late_channels", "disk_size"] {
-        table.get(name).only_if(has_retention, "it needs broker.retention")?;
-    }
-    for name in ["policy", "week", "cluster_requests", "reject", "poison", "backoff"] {
-        let message = "the rules of replays do not know this: leave it or broker.retention out";
-        table.get(name).only_if(!has_retention, message)?;
-    }
-    Ok(())
-}
-
-/// Whether a key says `"sometimes"`, and the seed is in the half for which that means yes.
-fn is_sometimes(key: &Key<'_>) -> bool {
-    key.string() == Some("sometimes") && key.repetition(0).pick(2) == 1
-}
-
-fn homes(key: &Key<'_>) -> Option<HomePolicy> {
-    if is_sometimes(key) {
-        return Some(HomePolicy::ANY[key.pick(HomePolicy::ANY.len())]);
-    }
-    variant(key, &HomePolicy::ANY)
-}
-
-/// `version`: that of the file. Version 1 has shorter timeouts than a node.
-fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
-    let seconds = Duration::from_secs;
-    let (msg_timeout, takeover_after, repair_after) = match version {
-        1 => (seconds(2), seconds(3), BrokerPlan::FIRST_REPAIR_AFTER),
-        _ => crate::plan::node_timeouts(),
-    };
-    let week = table.or("week", seconds(0));
-    let replicas = table.count("replicas", 1);
-    let gateway = table.get("gateway");
-    let safety = table.get("safety");
-    let has_safety = replicas > 1 && safety.flag().unwrap_or_else(|| is_sometimes(&safety));
-    BrokerPlan {
-        durability: variant(&table.get("durability"), &Durability::ANY)
-            .unwrap_or(Durability::Kernel),
-        publish: table.or("publish", 20.0),
-        deferred: table.or("deferred", 0.1),
-        defer_max: table.or("defer_max", seconds(2)),
-        consumers: table.count("consumers", 2),
-        channels: table.count("channels", 2),
-        requeue: table.or("requeue", 0.05),
-        timeout: table.or("timeout", 0.02),
-        msg_timeout: table.or("msg_timeout", msg_timeout),
-        body_bytes: table.count("body_bytes", 100),
-        policy: variant(&table.get("policy"), &QueuePolicy::ANY).unwrap_or_default(),
-        replicas,
-        min_replicas: match table.get("min_replicas").string() {
-            Some("all") => replicas,
-            _ => table.count("min_replicas", 1).max(if has_safety { 2 } else { 0 }),
-        },
-        has_safety,
-        forget_after: table.get("forget_after").draw(),
-        takeover_after: table.or("takeover_after", takeover_after),
-        drain_on_stop: table.or("drain_on_stop", seconds(0)),
-        disk_delay: table.or("disk_delay", seconds(0)),
-        sync_time: table.or("sync_time", seconds(0)),
-        repair_after: table.or("repair_after", repair_after),
-        zones: table.count("zones", 0),
-        operations: table.or("operations", 0.0),
-        cluster_requests: table.or("cluster_requests", 0.0),
-        hands_over: table.get("hands_over").flag().unwrap_or(false),
-        procedures: table.get("procedures").flag().unwrap_or(false) || !week.is_zero(),
-        week,
-        homes: homes(&table.get("homes")),
-        gateway: gateway.flag().unwrap_or_else(|| is_sometimes(&gateway)),
-        jobs: crate::plan::JobPlan {
-            reject: table.or("reject", 0.0),
-            poison: table.or("poison", 0.0),
-            burst: table.count("burst", 0),
-            backoff: table.or("backoff", seconds(0)),
-            max_rate: table.count("max_rate", 0),
-            max_in_flight: table.count("max_in_flight", 0),
-        },
-        replays: crate::plan::ReplayPlan {
-            retention: table.or("retention", seconds(0)),
-            retention_at: table.or("retention_at", seconds(0)),
-            seeks: table.or("seeks", 0.0),
-            late_channels: table.count("late_channels", 0),
-            disk_size: table.or("disk_size", 0),
-        },
-        deployment: None,
-        everything: None,
     }
 }
 

@@ -475,6 +475,7 @@ fn the_schema_has_the_words_and_the_keys_that_the_program_reads() {
         serde_json::from_value::<chaos::ChaosClass>(class["const"].clone()).unwrap();
     }
     let code = [
+        include_str!("broker.rs"),
         include_str!("chaos.rs"),
         include_str!("deployment.rs"),
         include_str!("expand.rs"),

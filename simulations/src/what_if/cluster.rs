@@ -9,9 +9,6 @@ use crate::plan::Durability;
 pub(super) const NEW_MESSAGES_ONLY: &str = "A new replication factor helps as shown once the \
     present backlog has its replicas; `grapevine status -wait` returns then.";
 
-/// The time between two lookups of NSQ's client libraries.
-pub(crate) const STOCK_POLL: Duration = Duration::from_secs(60);
-
 /// The levels of `-safety`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Safety {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use toml::Value;
 
-use super::cluster::{Backlog, Cluster, STOCK_POLL, Topic};
+use super::cluster::{Backlog, Cluster, Topic};
 use super::outage::{Kind, Outage};
-use crate::plan::Durability;
+use crate::plan::{Durability, STOCK_POLL};
 use crate::scenario::span;
 
 /// The scenario file.

@@ -340,6 +340,8 @@ fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
         disk_delay: Duration::ZERO,
         sync_time: Duration::ZERO,
         gateway: false,
+        stock: None,
+        load_after_heal: Duration::ZERO,
         jobs: Default::default(),
         replays: Default::default(),
         durability: Durability::Kernel,

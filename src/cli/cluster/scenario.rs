@@ -219,7 +219,7 @@ impl Scenario {
         let heal = self.plan.heal_at.unwrap_or(self.plan.end);
         let results = match clients.zip(self.plan.broker.as_ref()) {
             Some((clients, broker)) => {
-                Some(clients.end(cluster, start + heal + broker.catch_up_time()).await?)
+                Some(clients.end(cluster, start + heal + broker.failover_time()).await?)
             }
             None => None,
         };

@@ -234,9 +234,6 @@ fn mistakes_end_with_two_and_say_what_would_be_right() {
         (&["nothing"], &["nothing"]),
         (&["explain", "Z9"], &["Z9", "E1"]),
         (&["mutants", "--bug-set", "homes"], &["--features mutants"]),
-        // Earlier releases have offered these two flags.
-        (&["mutants", "--shelf", "homes"], &["--features mutants"]),
-        (&["report", "--fidelity", "real.json", "--only", "kil"], &["kill"]),
     ] {
         let outcome = simulate(dir.path(), words);
         assert_eq!(outcome.code, Some(2), "{words:?}: {outcome:?}");

@@ -1,19 +1,32 @@
 //! Consumers, their connections, and their answers on the way.
 
+pub(crate) mod library;
+
 use std::collections::BTreeMap;
 
+use self::library::ReadyCounts;
 use super::process::Answer;
 
-/// One consumer of one channel. It behaves like a client library: it asks `/lookup` and connects to
-/// every listed node. With gateways it has a [session](super::gateways::Session) instead.
+/// One consumer of one channel. It asks `/lookup` and connects to every listed node. With gateways
+/// it has a [session](super::gateways::Session) instead.
 #[derive(Clone, Debug)]
 pub(crate) struct Consumer {
     pub(crate) topic: u32,
     pub(crate) channel: u32,
-    /// RDY on each connection.
+    /// RDY on each connection, unless it is a stock consumer.
     pub(crate) rdy: u64,
     /// By node: the connection, or the attempt to get one.
     pub(crate) links: BTreeMap<usize, Link>,
+    /// Set while it runs with a client library.
+    pub(crate) stock: Option<StockClient>,
+}
+
+/// The state of a consumer's client library.
+#[derive(Clone, Debug)]
+pub(crate) struct StockClient {
+    pub(crate) ready: ReadyCounts,
+    /// The nodes that it dials, each with the number of its machine. `None`: it asks `/lookup`.
+    pub(crate) addresses: Option<BTreeMap<usize, u32>>,
 }
 
 /// A consumer's connection to one node.
@@ -56,6 +69,8 @@ pub(crate) struct Clients {
     pub(crate) consumers: Vec<Consumer>,
     /// By node and number.
     pub(crate) conns: BTreeMap<(usize, u64), Conn>,
+    /// Whether the stock consumers have become fast ones, for the end of the run.
+    pub(crate) are_fast: bool,
 }
 
 impl Clients {

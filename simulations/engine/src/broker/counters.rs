@@ -26,6 +26,9 @@ pub(crate) struct Counters {
     /// Messages that gateways have given back unseen.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) returned_unseen: u64,
+    /// Deliveries that a client library has finished unseen, because of their attempts.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) given_up: u64,
     pub(crate) connections: u64,
 }
 

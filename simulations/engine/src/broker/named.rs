@@ -70,6 +70,8 @@ pub(crate) struct NamedTopics {
     policies: Arc<Policies>,
     /// When the first fault has begun (ns of the run).
     outage_at: u64,
+    /// The time between two lookups, if the consumers are stock ones.
+    poll: Option<Duration>,
     /// The most messages a second that all publishers send together.
     rate_max: f64,
     publishers_per_topic: usize,
@@ -99,6 +101,7 @@ impl NamedTopics {
             deployment: deployment.clone(),
             policies: Arc::new(if is_drawn { real } else { scaled }),
             outage_at: nanos(first_fault.unwrap_or(BACKLOG_ENDS)),
+            poll: plan.broker.as_ref().and_then(|broker| Some(broker.stock?.poll)),
             rate_max: SIMULATED_RATE_MAX,
             publishers_per_topic,
             publishers: publishers.map(|_| Publisher::default()).collect(),
@@ -161,10 +164,7 @@ impl NamedTopics {
     /// they poll often, so that it finds them connected to all nodes, and just after a lookup.
     pub(crate) fn slow_poll(&self, now: u64) -> Option<Duration> {
         let is_near = now + nanos(LAST_POLL_BEFORE_FAULT) >= self.outage_at;
-        self.deployment
-            .consumer_poll
-            .filter(|_| is_near)
-            .map(|poll| poll.max(LAST_POLL_BEFORE_FAULT))
+        self.poll.filter(|_| is_near).map(|poll| poll.max(LAST_POLL_BEFORE_FAULT))
     }
 
     /// When the steady traffic of a topic begins. It must not add to a backlog.

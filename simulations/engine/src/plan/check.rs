@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{TopicName, is_ephemeral};
 
-use super::{BrokerPlan, Delay, Deployment, DiskTrouble, Fault, Link, Plan};
+use super::{BrokerPlan, Delay, Deployment, DiskTrouble, Fault, Link, Plan, StockConsumers};
 use crate::plan::renumber::nodes_of;
 use crate::span;
 
@@ -166,6 +166,7 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
         all.extend(time.map(|time| (key, Span(time, limits))));
     }
     all.extend(plan.broker.iter().flat_map(amounts_of_broker));
+    all.extend(plan.broker.iter().flat_map(|it| it.stock).flat_map(amounts_of_consumers));
     let mut all: Vec<_> = all.into_iter().map(|(key, it)| (key.to_owned(), it)).collect();
     all.extend(plan.broker.iter().flat_map(|it| &it.deployment).flat_map(amounts_of_deployment));
     for (table, link) in links(plan) {
@@ -244,15 +245,22 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 30] {
     ]
 }
 
+fn amounts_of_consumers(stock: StockConsumers) -> [(&'static str, Amount); 3] {
+    /// nsqd's `--max-rdy-count`.
+    const IN_FLIGHT_MAX: usize = 2_500;
+    let max_in_flight = stock.max_in_flight.unwrap_or(1);
+    [
+        ("broker.consumer_poll", Amount::Span(stock.poll, (PERIODS.0, DEFERRALS.1))),
+        ("broker.consumer_max_in_flight", Amount::Count(max_in_flight, IN_FLIGHT_MAX)),
+        ("broker.fixed_consumers", Amount::Share(stock.fixed)),
+    ]
+}
+
 fn amounts_of_deployment(deployment: &Deployment) -> Vec<(String, Amount)> {
     use Amount::{Count, Rate, Span};
     let mut all = vec![
         ("broker.topic".to_owned(), Count(deployment.topics.len(), NAMED_TOPICS_MAX)),
         ("broker.consumer_lag".to_owned(), Span(deployment.consumer_lag, DEFERRALS)),
-        (
-            "broker.consumer_poll".to_owned(),
-            Span(deployment.consumer_poll.unwrap_or_default(), DEFERRALS),
-        ),
         (
             "broker.replication_timeout".to_owned(),
             Span(deployment.replication_timeout, MSG_TIMEOUTS),

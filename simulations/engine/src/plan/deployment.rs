@@ -31,10 +31,6 @@ pub struct Deployment {
     pub nodes: Vec<NodeSettings>,
     /// How far consumers stay behind the publishers. At a gateway, each job takes this long.
     pub consumer_lag: Duration,
-    /// The time between two lookups of a stock consumer. `None`: consumers follow the nodes within
-    /// a second.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consumer_poll: Option<Duration>,
     /// `--replication-timeout`.
     pub replication_timeout: Duration,
     /// `--mem-queue-size`.
@@ -166,7 +162,6 @@ mod tests {
             policies: String::new(),
             nodes: vec![NodeSettings::new(Durability::Kernel, 1); 3],
             consumer_lag: Duration::from_secs(1),
-            consumer_poll: None,
             replication_timeout: Duration::from_secs(1),
             mem_queue_size: 10_000,
         };

@@ -74,7 +74,6 @@ impl Everything {
             policies: policies(rng.draw(&[1]), replicas),
             nodes: vec![NodeSettings::new(durability, min_replicas); nodes],
             consumer_lag: Duration::ZERO,
-            consumer_poll: None,
             replication_timeout: Duration::from_secs(1),
             mem_queue_size: 10_000,
         };

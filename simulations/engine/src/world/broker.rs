@@ -1,15 +1,11 @@
 //! Brokers in the world: when their events happen, and what producers do.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_broker::{Now, PublishError};
-use grapevine_executor::{Executor, Host as _, HostedTopic as _};
-use grapevine_gossip::cluster::Cluster;
 use grapevine_gossip::{NodeId, ProducerId};
-use grapevine_hooks::{decisions, mutant};
+use grapevine_hooks::decisions;
 use grapevine_protocol::Moment;
-use grapevine_replication::PauseScope;
 
 pub(super) use self::event::BrokerEvent;
 use self::messages::Messages;
@@ -18,7 +14,7 @@ use super::{World, nanos};
 
 use crate::broker::ledger::Deferral;
 use crate::broker::process::WaitingRequest;
-use crate::broker::{Brokers, KNOWN_AFTER, LocalTopic, NameChange, PUBLISH, names};
+use crate::broker::{Brokers, LocalTopic, NameChange, PUBLISH, names};
 use crate::outcome::Violation;
 use crate::trace::What;
 
@@ -41,6 +37,7 @@ mod legs;
 mod lost_members;
 mod messages;
 mod named;
+mod new_queues;
 mod operators;
 mod order;
 mod policies;
@@ -53,6 +50,7 @@ mod replication_checks;
 mod results;
 mod settings;
 mod sickness;
+mod stock_consumers;
 mod stops;
 mod streams;
 mod syncs;
@@ -75,7 +73,6 @@ type Result<T = ()> = std::result::Result<T, Violation>;
 impl World<'_> {
     pub(super) fn schedule_broker(&mut self) {
         let Some(brokers) = &self.brokers else { return };
-        let consumers = brokers.clients.consumers.len() as u32;
         let has_named_topics = brokers.named.is_some();
         let has_gateways = brokers.plan.gateway;
         let has_procedures = brokers.plan.procedures;
@@ -96,9 +93,7 @@ impl World<'_> {
         if has_gateways {
             self.broker_after(Duration::ZERO, BrokerEvent::GatewayTick { number: 0 });
         } else {
-            for consumer in 0..consumers {
-                self.broker_after(Duration::ZERO, BrokerEvent::Poll { consumer, number: 0 });
-            }
+            self.schedule_consumers();
         }
         match has_named_topics {
             true => self.schedule_named_topics(),
@@ -168,6 +163,7 @@ impl World<'_> {
             BrokerEvent::NewMessage { topic, turn } => self.make_message(b, topic, turn),
             BrokerEvent::Send { publisher } => self.send_next(b, publisher),
             BrokerEvent::Poll { consumer, number } => self.poll(b, consumer, number),
+            BrokerEvent::Stock(event) => self.handle_stock(b, event),
             BrokerEvent::Connect { consumer, node } => {
                 self.connect_consumer(b, consumer, node as usize)?
             }
@@ -246,9 +242,15 @@ impl World<'_> {
         self.record(Some(index), What::Broker { op, message });
     }
 
+    fn has_load_ended(&self, b: &Brokers) -> bool {
+        let goes_on =
+            !b.plan.load_after_heal.is_zero() && self.now < nanos(self.plan.load_ends_at());
+        self.is_healed && !goes_on
+    }
+
     /// Publishes one message or a few, at a node where the topic is open.
     fn publish_some(&mut self, b: &mut Brokers, number: u32) -> Result {
-        if self.is_healed || b.plan.publish <= 0.0 {
+        if self.has_load_ended(b) || b.plan.publish <= 0.0 {
             return Ok(());
         }
         let draw = b.rng.draw(&[PUBLISH, u64::from(number)]);
@@ -330,110 +332,6 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Creates a topic at a node, with every channel that the cluster knows. False: it failed.
-    fn create_topic(&mut self, b: &mut Brokers, index: usize, topic: u32) -> Result<bool> {
-        let now = self.broker_now(index);
-        let host = &mut b.hosts[index];
-        let Some(process) = &mut host.process else { return Ok(false) };
-        if process.create_topic(&mut host.store, topic, now).is_err() {
-            return Ok(false);
-        }
-        self.topic_created(b, index, topic);
-        self.on_topic(b, index, topic, |machine, topic| {
-            Executor::new(machine).begin_topic(topic, PauseScope::Cluster);
-            Executor::new(machine).topic_created(topic)
-        });
-        let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(false) };
-        let known = Vec::from_iter(channels_for(cluster, topic).into_iter().map(names::channel));
-        let left = self.on_machine(b, index, |machine| {
-            Executor::new(machine)
-                .channels_of_cluster(&names::topic(topic), known.clone(), |_| true)
-        });
-        for channel in left.unwrap_or(known).iter().filter_map(|it| names::channel_number(it)) {
-            self.create_channel(b, index, topic, channel);
-        }
-        let Some(process) = &b.hosts[index].process else { return Ok(false) };
-        // Requests to the cluster delete channels, which this rule does not follow.
-        if process.is_synced
-            && !b.plan.has_cluster_settings()
-            && let Some(cluster) = self.nodes[index].cluster.as_ref()
-        {
-            let mut known = channels_held(cluster, topic);
-            let quiet = self.quiet_since.max(b.hosts[index].up_since);
-            let then = self.now.saturating_sub(nanos(KNOWN_AFTER));
-            if quiet < then && !self.nodes[index].is_stranger {
-                known.extend(b.ledger.channels_between(topic, quiet, then));
-            }
-            b.ledger.topic_began(index, topic, &known)?;
-        }
-        Ok(true)
-    }
-
-    fn create_channel(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
-        let now = self.broker_now(index);
-        let Some(process) = &mut b.hosts[index].process else { return };
-        // As at a real node: the first channel would get the backlog alone.
-        if process.replication.is_some()
-            && process.topic(topic).is_some_and(|it| it.takes_lack_of_channels())
-        {
-            self.on_topic(b, index, topic, |machine, topic| machine.create_known_channels(topic));
-        }
-        let Some(process) = &mut b.hosts[index].process else { return };
-        if process.create_channel(topic, &names::channel(channel), now) {
-            self.on_topic(b, index, topic, |machine, topic| {
-                let executor = Executor::new(machine);
-                let created = [names::channel(channel)];
-                executor.change(topic, |core, _, wakes| {
-                    executor.begin_channels(
-                        topic.name(),
-                        core,
-                        &created,
-                        PauseScope::Cluster,
-                        wakes,
-                    );
-                });
-            });
-            self.channel_created(b, index, topic, channel);
-        }
-    }
-
-    /// Tells the ledgers and the cluster of a new topic.
-    fn topic_created(&self, b: &mut Brokers, index: usize, topic: u32) {
-        b.ledger.topic_created(index, topic);
-        b.requests.topic_created(LocalTopic { node: index, topic }, self.now);
-        b.name_changes.push((index, topic, None, NameChange::Created));
-    }
-
-    /// Tells the ledger and the cluster of a new channel.
-    fn channel_created(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
-        let now = self.broker_now(index);
-        let Some(process) = &b.hosts[index].process else { return };
-        b.ledger.channel_created(index, topic, channel, self.now);
-        b.jobs.channel_created(LocalTopic { node: index, topic }, channel);
-        b.name_changes.push((index, topic, Some(channel), NameChange::Created));
-        // Creating a channel saves the whole topic, unless the save fails.
-        if process.is_saved(topic) {
-            b.ledger.saved(index, topic, now);
-        }
-        if !process.primary_chapters(topic).is_empty() {
-            b.hosts[index].syncs.channel_created(topic);
-        }
-    }
-
-    /// Resumes publishes and subscriptions that waited for the cluster or the grace.
-    fn broker_may_create(&mut self, b: &mut Brokers, index: usize, is_heard: bool) -> Result {
-        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
-        process.is_synced |= is_heard;
-        process.is_grace_over |= !is_heard;
-        for request in std::mem::take(&mut process.waiting_requests) {
-            match request {
-                WaitingRequest::Publish(number) => self.publish_at(b, index, number)?,
-                WaitingRequest::Subscribe(consumer) => self.subscribe(b, consumer, index)?,
-            }
-        }
-        self.create_named_topics(b, index)
-    }
-
     /// After a broker call: lets woken connections pull, and schedules the next deadline.
     fn settle_broker(&mut self, b: &mut Brokers, index: usize) {
         let Some(process) = &mut b.hosts[index].process else { return };
@@ -448,41 +346,6 @@ impl World<'_> {
             self.pull_soon(b, index, conn);
         }
     }
-}
-
-/// The channels that a node creates before a topic's first message, by the core's rule.
-fn channels_for(cluster: &Cluster, topic: u32) -> Vec<u32> {
-    if mutant!(IgnoresClusterChannels) {
-        return Vec::new();
-    }
-    if mutant!(IgnoresChannelsOfDeadNodes) {
-        return of_the_living(cluster, topic);
-    }
-    let row = cluster.catalogue().row(&names::topic(topic)).unwrap_or_default();
-    let channels = row.channels_for_new_topic();
-    channels.iter().filter_map(|name| names::channel_number(name)).collect()
-}
-
-/// A planted bug: ignores channels of nodes that are down.
-fn of_the_living(cluster: &Cluster, topic: u32) -> Vec<u32> {
-    let name = names::topic(topic);
-    let active = cluster.membership().active();
-    let catalogue = cluster.catalogue();
-    let alive = catalogue.remote_states().filter(|(owner, _)| active.contains_key(owner));
-    let keys = alive.flat_map(|(_, replica)| replica.node_state.topic(&name));
-    let keys = keys.filter(|(key, _)| key.producer != ProducerId::NAMES);
-    let channels = keys.filter_map(|(key, _)| names::channel_number(&key.channel));
-    BTreeSet::from_iter(channels).into_iter().collect()
-}
-
-/// The channels of a topic in all node states that a node holds.
-fn channels_held(cluster: &Cluster, topic: u32) -> BTreeSet<u32> {
-    let name = names::topic(topic);
-    let catalogue = cluster.catalogue();
-    let replicas = catalogue.remote_states().map(|(_, replica)| &replica.node_state);
-    let keys = replicas.chain([catalogue.own()]).flat_map(|node_state| node_state.topic(&name));
-    let live = keys.filter(|(_, entry)| entry.value.is_some());
-    live.filter_map(|(key, _)| names::channel_number(&key.channel)).collect()
 }
 
 /// M1: the files of a topic cannot be read.

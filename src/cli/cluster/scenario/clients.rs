@@ -92,7 +92,7 @@ impl Clients {
         let mut tasks = Tasks::default();
         tasks.spawn(Arc::clone(&shared).make_backlogs());
         for topic in 0..shared.topics.len() as u32 {
-            tasks.spawn(Arc::clone(&shared).make_messages(topic, plan.heal_at.unwrap_or(plan.end)));
+            tasks.spawn(Arc::clone(&shared).make_messages(topic, plan.load_ends_at()));
         }
         for publisher in 0..shared.wakes.len() as u32 {
             tasks.spawn(Arc::clone(&shared).publish(publisher));

@@ -38,6 +38,10 @@ pub(super) fn keys_of_clients(plan: &Plan) -> BTreeSet<String> {
     let settings = [
         ("broker.requeue", broker.requeue > 0.0),
         ("broker.timeout", broker.timeout > 0.0),
+        (
+            "broker.consumer_max_in_flight",
+            broker.stock.is_some_and(|it| it.max_in_flight.is_some()),
+        ),
         ("broker.topic.home", topics().any(|topic| topic.home.is_some())),
         ("broker.topic.unreplicated", topics().flat_map(|it| &it.unreplicated).any(|it| *it > 0)),
     ];

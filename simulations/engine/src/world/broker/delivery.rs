@@ -11,13 +11,13 @@ use crate::broker::workers::Worker;
 use crate::broker::{ANSWER, Brokers, LocalTopic, POLL, PULL, Subscription, names};
 use crate::world::{STANDSTILL, World};
 
-/// Longest time between two polls of `/lookup`. Real clients take a minute, but runs are short.
+/// Longest time between two polls of a fast consumer.
 const POLL_SECONDS: f64 = 4.0;
 
-/// The same with named topics, unless the scenario has stock consumers.
+/// The same with named topics.
 const NAMED_POLL_SECONDS: f64 = 1.0;
 
-/// Pause before a consumer retries a node that was down. After `ATTEMPTS_MAX` attempts only a
+/// Pause before a fast consumer retries a node that was down. After `ATTEMPTS_MAX` attempts only a
 /// new poll can name the node again.
 const RECONNECT: Duration = Duration::from_secs(1);
 const ATTEMPTS_MAX: u32 = 5;
@@ -47,39 +47,45 @@ const REQUEUE_MS_MAX: f64 = 800.0;
 pub(super) const CRASH_AFTER: Duration = Duration::from_millis(20);
 
 impl World<'_> {
-    /// A consumer asks a random node for its topic, and connects to the listed nodes.
+    pub(super) fn schedule_consumers(&mut self) {
+        let Some(b) = self.brokers.take() else { return };
+        if b.plan.stock.is_some() {
+            self.schedule_stock_consumers(&b);
+        } else {
+            for consumer in 0..b.clients.consumers.len() as u32 {
+                self.broker_after(Duration::ZERO, BrokerEvent::Poll { consumer, number: 0 });
+            }
+        }
+        self.brokers = Some(b);
+    }
+
+    /// A fast consumer asks a random node for its topic, and connects to the listed nodes.
     pub(super) fn poll(&mut self, b: &mut Brokers, number: u32, poll: u32) {
         let draw = b.rng.draw(&[POLL, u64::from(number), u64::from(poll)]);
         let longest = if b.named.is_some() { NAMED_POLL_SECONDS } else { POLL_SECONDS };
         let pause = Duration::from_secs_f64(longest * (0.25 + 0.75 * draw.unit(0)));
-        let slow_poll = b.named.as_ref().and_then(|named| named.slow_poll(self.now));
-        self.broker_after(
-            slow_poll.unwrap_or(pause),
-            BrokerEvent::Poll { consumer: number, number: poll + 1 },
-        );
+        self.broker_after(pause, BrokerEvent::Poll { consumer: number, number: poll + 1 });
         let Consumer { topic, channel, .. } = b.clients.consumers[number as usize];
-        if !b.has_consumers(topic, channel) {
+        let asked = draw.pick(1, self.nodes.len());
+        if !b.has_consumers(topic, channel) || !self.nodes[asked].is_up() {
             return;
         }
-        let mut asked = draw.pick(1, self.nodes.len());
-        if slow_poll.is_some() && !self.nodes[asked].is_up() {
-            // A stock consumer has several lookup addresses.
-            asked = self.nodes.iter().position(|node| node.is_up()).unwrap_or(asked);
-        }
-        if !self.nodes[asked].is_up() {
-            return;
-        }
-        if let Err(violation) = self.check_answer(asked, &names::topic(topic)) {
-            b.broken_rule.get_or_insert(violation);
-        }
-        let consumer = &mut b.clients.consumers[number as usize];
-        for named in self.producers_at(asked, topic) {
+        for named in self.look_up(b, asked, topic) {
+            let consumer = &mut b.clients.consumers[number as usize];
             if consumer.links.contains_key(&named) {
                 continue;
             }
             consumer.links.insert(named, Link::Trying(0));
             self.connect_after(Duration::from_millis(1), number, named);
         }
+    }
+
+    /// The nodes that node `index` names to a consumer. V11 checks the answer.
+    pub(super) fn look_up(&self, b: &mut Brokers, index: usize, topic: u32) -> Vec<usize> {
+        if let Err(violation) = self.check_answer(index, &names::topic(topic)) {
+            b.broken_rule.get_or_insert(violation);
+        }
+        self.producers_at(index, topic)
     }
 
     /// The nodes that the lookup of node `index` lists for a topic.
@@ -104,14 +110,15 @@ impl World<'_> {
         let Some(Link::Trying(prior_attempts)) = consumer.links.get_mut(&index) else {
             return Ok(());
         };
+        if consumer.stock.is_some() {
+            return self.connect_stock_consumer(b, number, index);
+        }
         let accepts = b.hosts[index].process.as_ref().is_some_and(|process| !process.is_exiting);
         if accepts && self.nodes[index].is_up() {
             return self.subscribe(b, number, index);
         }
         *prior_attempts += 1;
-        // A stock consumer does not call a node again that it has from a lookup.
-        let is_stock = b.named.as_ref().is_some_and(|named| named.slow_poll(self.now).is_some());
-        if *prior_attempts >= ATTEMPTS_MAX || is_stock {
+        if *prior_attempts >= ATTEMPTS_MAX {
             consumer.links.remove(&index);
             return Ok(());
         }
@@ -130,10 +137,17 @@ impl World<'_> {
             return Ok(());
         }
         let state = Conn { consumer: number, topic, channel, is_pull_scheduled: false, leg: None };
+        let rdy = if consumer.stock.is_some() { 0 } else { rdy };
         let Some(conn) = self.open_connection(b, index, state, rdy, Nearness::default())? else {
-            return self.refused(b, number, index);
+            self.refused(b, number, index);
+            return Ok(());
         };
-        b.clients.consumers[number as usize].links.insert(index, Link::Open(conn));
+        let consumer = &mut b.clients.consumers[number as usize];
+        consumer.links.insert(index, Link::Open(conn));
+        if let Some(client) = &mut consumer.stock {
+            client.ready.connected(index, self.now);
+            self.send_ready_counts(b, number);
+        }
         self.pull_soon(b, index, conn);
         Ok(())
     }
@@ -169,10 +183,22 @@ impl World<'_> {
         Ok(Some(conn))
     }
 
-    fn refused(&mut self, b: &mut Brokers, number: u32, index: usize) -> Result {
-        b.clients.consumers[number as usize].links.insert(index, Link::Trying(0));
+    fn refused(&mut self, b: &mut Brokers, number: u32, index: usize) {
+        let consumer = &mut b.clients.consumers[number as usize];
+        if consumer.stock.is_some() {
+            return self.give_up_on_node(b, number, index);
+        }
+        consumer.links.insert(index, Link::Trying(0));
         self.connect_after(RECONNECT, number, index);
-        Ok(())
+    }
+
+    /// Lets a consumer notice that its connection to a node has ended.
+    pub(super) fn connection_ended(&mut self, b: &mut Brokers, number: u32, index: usize) {
+        if b.clients.consumers[number as usize].stock.is_some() {
+            self.stock_connection_ended(b, number, index);
+        } else {
+            self.connect_after(RECONNECT / 2, number, index);
+        }
     }
 
     /// Schedules a pull of a connection, unless one is scheduled.
@@ -251,11 +277,16 @@ impl World<'_> {
         let Subscription { node, topic, channel, conn } = to;
         let Delivered { id, number, .. } = message;
         let incarnation = self.nodes[node].incarnation;
-        if b.is_poison(number) {
+        let gives_up = b.gives_up((node, conn), message);
+        b.counters.given_up += u64::from(gives_up);
+        if b.is_poison(number) && !gives_up {
             let crash = BrokerEvent::CrashAtNode { conn: conn as u32, number };
             self.broker_later(CRASH_AFTER, node, crash);
         }
-        for (after, answer) in self.work_on(b, (node, conn), (topic, channel), message) {
+        let answers = self.work_on(b, (node, conn), (topic, channel), message);
+        let work = answers.last().map_or(b.plan.msg_timeout, |(after, _)| *after);
+        self.note_message(b, to, work);
+        for (after, answer) in answers {
             let reply = Reply { node, incarnation, conn, id, number, answer };
             self.broker_after(after, BrokerEvent::Answer { reply });
         }
@@ -271,6 +302,7 @@ impl World<'_> {
     ) -> Vec<(Duration, Answer)> {
         let answers = match b.workers {
             Some(_) => self.work_on_any_job(b, worker, channel, message),
+            None if b.gives_up(worker, message) => vec![(Duration::ZERO, Answer::Finish)],
             None => self.work_on_short_job(b, worker.0, channel, message),
         };
         let is_late =

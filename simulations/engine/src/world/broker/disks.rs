@@ -94,17 +94,18 @@ impl World<'_> {
         self.disconnect(b, index, |_| true);
         self.end_replication(b, index);
         let before = readable(&b.hosts[index].store);
-        let host = &mut b.hosts[index];
+        let host = &b.hosts[index];
         let snapshot = &mut earlier.hosts[index];
         if let Some((restored, later)) = snapshot.process.as_mut().zip(host.process.as_ref()) {
             restored.replace(later);
             for (conn, state) in earlier.clients.hang_up(index, |_| true) {
                 restored.unsubscribe(state.topic, state.channel, conn, self.broker_now(index));
             }
-            for consumer in later.waiting_consumers() {
-                b.clients.consumers[consumer as usize].links.remove(&index);
+            for consumer in Vec::from_iter(later.waiting_consumers()) {
+                self.give_up_on_node(b, consumer, index);
             }
         }
+        let host = &mut b.hosts[index];
         host.process = snapshot.process.take();
         host.store = std::mem::take(&mut snapshot.store);
         host.io_batch = std::mem::take(&mut snapshot.io_batch);

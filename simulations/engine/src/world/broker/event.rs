@@ -16,8 +16,10 @@ pub(in crate::world) enum BrokerEvent {
     NewMessage { topic: u32, turn: u32 },
     /// Such a publisher sends its oldest message.
     Send { publisher: u32 },
-    /// A consumer asks `/lookup` for producers.
+    /// A fast consumer asks `/lookup` for producers.
     Poll { consumer: u32, number: u32 },
+    /// A stock consumer does something.
+    Stock(StockEvent),
     /// A consumer connects to a node.
     Connect { consumer: u32, node: u32 },
     /// A connection pulls messages.
@@ -106,6 +108,21 @@ pub(in crate::world) enum BrokerEvent {
     Gather,
 }
 
+/// An event of the consumers that behave like client libraries.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::world) enum StockEvent {
+    /// A consumer starts.
+    Start { consumer: u32 },
+    /// Its regular poll is due.
+    Poll { consumer: u32, number: u32 },
+    /// go-nsq polls, because it has lost a connection.
+    ExtraPoll { consumer: u32 },
+    /// A consumer may move its RDY to other nodes.
+    Redistribute { consumer: u32 },
+    /// All consumers become fast ones.
+    BecomeFast,
+}
+
 impl BrokerEvent {
     /// Two numbers for the hash chain.
     pub(super) const fn link(self) -> (u8, u32) {
@@ -159,6 +176,11 @@ impl BrokerEvent {
             Self::LateChannel { topic, .. } => (107, topic),
             Self::Resume { topic, .. } => (108, topic),
             Self::JobCommand => (111, 0),
+            Self::Stock(StockEvent::Start { consumer }) => (112, consumer),
+            Self::Stock(StockEvent::Poll { consumer, .. }) => (113, consumer),
+            Self::Stock(StockEvent::ExtraPoll { consumer }) => (114, consumer),
+            Self::Stock(StockEvent::Redistribute { consumer }) => (115, consumer),
+            Self::Stock(StockEvent::BecomeFast) => (116, 0),
         }
     }
 }

@@ -72,12 +72,16 @@ impl World<'_> {
         channel: u32,
         message: Delivered,
     ) -> Vec<(Duration, Answer)> {
+        let gives_up = b.gives_up(worker, message);
         let Some(workers) = &mut b.workers else { return Vec::new() };
         let key = b.named.as_ref().map_or(0, |named| named.key_of(message.number));
         let job = RunningJob::new(worker, (channel, key), message, self.now, b.plan.msg_timeout);
         let begun = workers.begin(job);
         if let Err(violation) = begun.and(workers.delivered(worker.0, channel, message, self.now)) {
             b.broken_rule.get_or_insert(violation);
+        }
+        if gives_up {
+            return vec![(Duration::ZERO, Answer::Finish)];
         }
 
         let draw = b.rng.draw(&[ANSWER, message.number, u64::from(channel), self.now]);

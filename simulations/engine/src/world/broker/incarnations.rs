@@ -256,7 +256,7 @@ impl World<'_> {
                 Some(leg) => self.send_to_gateway(b, leg, Frame::End),
                 None => {
                     b.note_lost_workers(|it| it == (index, conn));
-                    self.connect_after(Duration::from_millis(500), state.consumer, index);
+                    self.connection_ended(b, state.consumer, index);
                 }
             }
         }
@@ -289,7 +289,7 @@ impl World<'_> {
             self.observe_end(b, index, &mut process);
             self.forget_leftovers(b, index, &process);
             for consumer in process.waiting_consumers() {
-                b.clients.consumers[consumer as usize].links.remove(&index);
+                self.give_up_on_node(b, consumer, index);
             }
             drop(process);
             self.end_gateway(b, index);

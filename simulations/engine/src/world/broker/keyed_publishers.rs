@@ -31,7 +31,7 @@ const RECENT: usize = 60;
 impl World<'_> {
     /// Lets one publisher send, unless it waits for an answer. After the healing they only repeat.
     pub(super) fn publish_next_of_key(&mut self, b: &mut Brokers, number: u32) -> Result {
-        if self.is_healed && b.forwarding.is_done() || b.plan.publish <= 0.0 {
+        if self.has_load_ended(b) && b.forwarding.is_done() || b.plan.publish <= 0.0 {
             return Ok(());
         }
         let draw = b.rng.draw(&[PUBLISH, u64::from(number)]);
@@ -116,9 +116,9 @@ impl World<'_> {
         let Some(key) = key else {
             let recent = Vec::from_iter(b.home_ledger.acknowledged(topic).take(RECENT));
             let repeated = recent.get(draw.pick(5, recent.len().max(1)));
-            return Vec::from_iter(repeated.copied().filter(|_| !self.is_healed));
+            return Vec::from_iter(repeated.copied().filter(|_| !self.has_load_ended(b)));
         };
-        let wanted = if self.is_healed { 0 } else { 1 + draw.pick(5, UNACKNOWLEDGED_MAX) };
+        let wanted = if self.has_load_ended(b) { 0 } else { 1 + draw.pick(5, UNACKNOWLEDGED_MAX) };
         let unacknowledged = b.forwarding.unacknowledged.entry((topic, key)).or_default();
         while unacknowledged.len() < wanted {
             unacknowledged.push(b.home_ledger.add_message(topic, key));

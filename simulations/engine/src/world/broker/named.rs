@@ -68,7 +68,7 @@ impl World<'_> {
 
     /// Makes the next message of a topic's steady traffic.
     pub(super) fn make_message(&mut self, b: &mut Brokers, topic: u32, turn: u32) {
-        let Some(named) = b.named.as_ref().filter(|_| !self.is_healed) else { return };
+        let Some(named) = b.named.as_ref().filter(|_| !self.has_load_ended(b)) else { return };
         let scale = named.scale(topic);
         let next = BrokerEvent::NewMessage { topic, turn: turn.wrapping_add(1) };
         self.broker_after(pause(1.0 / scale.rate()), next);

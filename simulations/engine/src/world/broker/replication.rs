@@ -11,7 +11,8 @@ use grapevine_executor::{
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Leaving, Output, Section};
 use grapevine_storage::SmallFile;
 
-use super::{BrokerEvent, Result, channels_for};
+use super::new_queues::channels_for;
+use super::{BrokerEvent, Result};
 use crate::broker::ledger::Survival;
 use crate::broker::policies::numbers_in;
 use crate::broker::process::{Machine, SimulatedTopic};
