@@ -182,6 +182,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         gives_way,
         seeds: config.seeds.clone(),
         wake_task: Notify::new(),
+        channels_missed: Notify::new(),
         synced: watch::Sender::new(false),
         left: watch::Sender::new(false),
         accept_queues: peer_stream::AcceptQueues::default(),
@@ -241,6 +242,8 @@ struct Shared {
     seeds: Vec<String>,
     /// Wakes the task after a call on a handle.
     wake_task: Notify,
+    /// Wakes the task that creates the channels which this node has missed.
+    channels_missed: Notify,
     synced: watch::Sender<bool>,
     left: watch::Sender<bool>,
     accept_queues: peer_stream::AcceptQueues,
@@ -253,6 +256,9 @@ impl Shared {
         let mut cluster = self.cluster.lock();
         cluster.handle(now_since(self.started), input);
         cluster.publish(&self.view);
+        if cluster.catalogue().has_missed_channels() {
+            self.channels_missed.notify_one();
+        }
     }
 
     fn outputs(&self) -> Vec<Output> {

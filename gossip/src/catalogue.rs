@@ -9,6 +9,8 @@
 
 mod audit;
 mod capacity;
+mod creations;
+mod former_topics;
 mod name_pool;
 mod names;
 mod owners;
@@ -23,6 +25,8 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
+use self::creations::Creations;
+use self::former_topics::FormerTopics;
 use self::name_pool::NamePool;
 use self::names::Names;
 use self::owners::Inactive;
@@ -34,6 +38,7 @@ use crate::node_state::{Applied, Delta, Key, Name, NodeState, ProducerId, Quota,
 use crate::repair::Digest;
 use owners::Owners;
 
+pub use self::creations::MissedChannel;
 pub use self::names::{INHERITED_MAX, NAMES_FILE_BYTES_MAX, StoredNames, Witness};
 pub(crate) use self::remote_state::HeadOf;
 pub use remote_state::RemoteState;
@@ -68,6 +73,8 @@ pub struct Catalogue {
     unlisted: BTreeSet<Key>,
     name_pool: NamePool,
     names: Names,
+    creations: Creations,
+    former_topics: FormerTopics,
     /// Owners whose node states may have changed since the auditor last asked; `None` without an
     /// audit.
     touched: Option<BTreeSet<NodeId>>,
@@ -94,6 +101,8 @@ impl Catalogue {
             unlisted: BTreeSet::new(),
             name_pool: NamePool::default(),
             names: Names::default(),
+            creations: Creations::default(),
+            former_topics: FormerTopics::default(),
             touched: None,
         }
     }
@@ -165,7 +174,7 @@ impl Catalogue {
     pub fn write(&mut self, key: Key, value: Option<Value>, now: Moment) -> bool {
         mutant!(Canary, return false);
         let is_deletion = value.is_none();
-        let is_tombstone = matches!(value, Some(Value::Registered { tombstoned_at_ns: Some(_) }));
+        let is_tombstone = key.channel.is_empty() && value.as_ref().and_then(Value::time).is_some();
         let key = self.name_pool.key(&key);
         if !self.write_within_limit(&key, value) {
             return false;
@@ -180,6 +189,7 @@ impl Catalogue {
         }
         self.update_owners(self.me, std::slice::from_ref(&key));
         self.note_own_write(&key, now);
+        self.note_own_registration(&key, now);
         true
     }
 
@@ -257,6 +267,7 @@ impl Catalogue {
         if remote.active_epoch() != Some(epoch) {
             if remote.detached_at().is_some() && remote.node_state.epoch == epoch {
                 sometimes!("detached_section_kept");
+                self.creations.note_return();
             }
             self.changing(
                 owner,
@@ -434,6 +445,7 @@ impl Catalogue {
         let Applied::Changed(keys) = applied else { return };
         self.touch(owner);
         self.update_owners(owner, keys);
+        self.note_arrivals(owner, keys, before);
         // The deletions in a node state that is new here may be older than the names that are kept.
         match before {
             None => self.note_new_node_state(),
@@ -462,6 +474,7 @@ impl Catalogue {
                 owners.remove(owner);
                 if owners.is_empty() {
                     self.owners_of.remove(&key.topic);
+                    self.former_topics.note_loss(&key.topic);
                 }
             }
         }

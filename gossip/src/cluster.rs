@@ -21,13 +21,15 @@
 //! | `strangers`, `refusal_log`, `stalls` | rate limits, and streams that do not finish |
 //!
 //! The other files have the steps that need several of these: `datagrams`, `streams`, `compare`,
-//! `join`, `epochs`, `cluster_id`, `names`, `keys`, `versions`, `periodic` and `troubles`.
+//! `join`, `epochs`, `cluster_id`, `names`, `contact`, `keys`, `versions`, `periodic` and
+//! `troubles`.
 
 mod announcements;
 mod batch;
 mod catch_up;
 mod cluster_id;
 mod compare;
+mod contact;
 mod datagrams;
 mod envelopes;
 mod epochs;
@@ -101,7 +103,7 @@ const MANY_CAME: usize = 8;
 pub struct ClusterTime {
     /// Monotonic time.
     pub at: Moment,
-    /// Nanoseconds since 1970. Shown to people, never compared.
+    /// Nanoseconds since 1970. Only the times at which channels were created are compared with it.
     pub wall_ns: i64,
 }
 
@@ -331,6 +333,7 @@ impl Cluster {
             Input::Wake => self.handle_wake(now),
         }
         self.after_input(now.at);
+        self.review_contact(now);
     }
 
     /// Returns the next action. Call until `None`.
@@ -369,6 +372,7 @@ impl Cluster {
 
     /// Lets `write` change this node's own state, and schedules a broadcast about the change.
     pub fn local<T>(&mut self, now: ClusterTime, write: impl FnOnce(&mut Registrar<'_>) -> T) -> T {
+        self.review_contact(now);
         let before = self.catalogue.own().ver;
         let producers = &mut self.producers;
         let catalogue = &mut self.catalogue;

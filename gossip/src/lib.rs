@@ -24,6 +24,7 @@
 //! - A member that is down is hidden, and its node state is kept for ten minutes. A member that
 //!   left is forgotten at once.
 //! - A durable name of a topic or channel stays until it is deleted, also without its node.
+//! - A node judges each creation of a channel once, across restarts (`catalogue/creations.rs`).
 //! - The view equals a rebuild from all node states (`catalogue/view_changes/tests.rs`).
 //! - Broadcasts may be lost. Comparing digests finds every difference.
 //!
@@ -107,6 +108,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "agent")]
 pub use agent::{Handle, peer_stream};
+pub use catalogue::MissedChannel;
 pub use node_state::ProducerId;
 pub use producer::Producer;
 pub use view::{Lookup, LookupView, NodeEntry};

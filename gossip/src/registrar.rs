@@ -21,7 +21,7 @@ use std::time::Duration;
 use grapevine_protocol::{Moment, is_ephemeral};
 
 use crate::NodeId;
-use crate::catalogue::Catalogue;
+use crate::catalogue::{Catalogue, MissedChannel};
 use crate::change_request::{Audience, ChangeKind, ChangeRequest};
 use crate::cluster::ClusterTime;
 use crate::envelope::ANNOUNCEMENTS_VERSION;
@@ -117,6 +117,34 @@ impl Registrar<'_> {
         }
     }
 
+    /// Registers a topic that this node's nsqd has just created, and not loaded from its disk.
+    pub fn register_new_topic(&mut self, topic: &str) {
+        self.register(ProducerId::NSQD, topic, None);
+        self.catalogue.note_created_topic(&Key::new(ProducerId::NSQD, topic, ""));
+    }
+
+    /// Notes that a subscription is about to create a channel at this node's nsqd. The channel then
+    /// comes to the nodes that are away, too.
+    pub fn expect_subscribed_channel(&mut self, topic: &str, channel: &str) {
+        let name = Key::new(ProducerId::NAMES, topic, channel);
+        self.catalogue.note_first_subscription(&name, self.now.wall_ns);
+    }
+
+    /// Notes that this node's nsqd has emptied a channel, which then wants no earlier message.
+    pub fn note_emptied(&mut self, topic: &str, channel: &str) {
+        self.catalogue.note_cleared(&Key::new(ProducerId::NSQD, topic, channel), self.now.wall_ns);
+    }
+
+    /// Notes that this node's nsqd has saved a channel that it had missed, or does not need it.
+    pub fn settle_missed(&mut self, channel: &MissedChannel) {
+        self.catalogue.settle_missed(channel);
+    }
+
+    /// Notes that this node's nsqd has closed its ports. It misses the channels from now on.
+    pub const fn end_service(&mut self) {
+        self.catalogue.note_end_of_service();
+    }
+
     /// As [`register`](Self::register). Returns false if that is over the limit.
     pub fn try_register(
         &mut self,
@@ -150,6 +178,7 @@ impl Registrar<'_> {
     pub fn delete(&mut self, topic: &str, channel: Option<&str>) {
         self.catalogue.take_unlisted(topic, channel);
         for key in self.keys_of(ProducerId::NSQD, topic, channel) {
+            self.catalogue.note_cleared(&key, self.now.wall_ns);
             self.write(key, None);
         }
     }
@@ -369,7 +398,11 @@ impl Registrar<'_> {
         if key.producer == ProducerId::NAMES {
             self.catalogue.create_name(key, self.now.at);
         } else if self.catalogue.own().get(&key).is_none() {
-            self.write(key, Some(Value::REGISTERED));
+            let value = match key.producer {
+                ProducerId::NSQD => self.catalogue.own_registration(&key),
+                _ => Value::REGISTERED,
+            };
+            self.write(key, Some(value));
         }
     }
 

@@ -67,6 +67,11 @@ impl ClusterLink {
     }
 
     pub(crate) fn topic_created(&self, topic: &TopicName) {
+        self.handle.write(|own| own.register_new_topic(topic));
+        self.tell_lookupds(|wanted| wanted.topic_created(topic));
+    }
+
+    pub(crate) fn topic_loaded(&self, topic: &TopicName) {
         self.handle.topic_created(topic);
         self.tell_lookupds(|wanted| wanted.topic_created(topic));
     }

@@ -105,6 +105,14 @@ impl DiskSpace {
         of_limit.max(disk.map_or(0, lacking))
     }
 
+    /// How many more bytes fit until retained messages must go, if messages have `used` bytes.
+    pub(crate) fn bytes_above_spare(&self, used: u64, disk: Option<Disk>) -> u64 {
+        let limit = self.limit_and_used();
+        let limit = limit.map(|(size, _)| Disk { size, free: size.saturating_sub(used) });
+        let above = |it: Disk| it.free.saturating_sub(spare_bytes(it.size));
+        disk.into_iter().chain(limit).map(above).min().unwrap_or(u64::MAX)
+    }
+
     /// The capacity for the retained messages of other nodes.
     pub(crate) fn capacity(&self) -> Capacity {
         self.capacity.lock().unwrap_or(Capacity::UNLIMITED)

@@ -38,7 +38,7 @@ use super::registry::Registry;
 use super::tcp::auth::Authenticator;
 use super::tcp::upgrade::{ServerTls, Tls};
 use super::{forward, http, replication};
-use crate::background::{checkpointer, dead_letters, disk_watch};
+use crate::background::{checkpointer, dead_letters, disk_watch, missed_channels};
 use crate::backup;
 use crate::cluster_link::ClusterLink;
 use crate::cluster_link::lookupd::{Lookupds, host_port};
@@ -125,6 +125,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
         }
     };
     stop.send_replace(true);
+    gossip.write(|own| own.end_service());
     super::stop::finish(&node, &mut steps, &mut stopping, &stop_http).await;
     shut_down(&registry, &mut serving, background, steps, announcer).await;
     info!("stopped");
@@ -358,6 +359,7 @@ fn start_tasks(
     }
     tasks.spawn(dead_letters::run(Arc::clone(registry)));
     tasks.spawn(disk_watch::run(Arc::clone(registry)));
+    tasks.spawn(missed_channels::run(Arc::clone(registry)));
     tasks.spawn(share::run(Arc::clone(registry)));
     let reports = Arc::clone(&node.peer_reports);
     tasks.spawn(horizon::run(Arc::clone(registry), move || reports.stops().has_messages_away()));

@@ -10,7 +10,7 @@ use grapevine_protocol::documents::{DebugProducer, MemberState};
 use super::watches::Watch;
 use super::{Shared, now_since};
 use crate::NodeId;
-use crate::catalogue::Catalogue;
+use crate::catalogue::{Catalogue, MissedChannel};
 use crate::cluster::{Cluster, ClusterTime};
 use crate::envelope::{KEY_BYTES, Keyring};
 use crate::identity::ClusterId;
@@ -64,6 +64,22 @@ impl Handle {
     /// This nsqd no longer has a channel.
     pub fn channel_deleted(&self, topic: &str, channel: &str) {
         self.write(|own| own.delete(topic, Some(channel)));
+    }
+
+    /// Waits until this node has [missed channels](Catalogue::missed_channels), and returns them.
+    pub async fn missed_channels(&self) -> Vec<MissedChannel> {
+        self.shared.channels_missed.notified().await;
+        self.shared.cluster.lock().catalogue().missed_channels()
+    }
+
+    /// See [`Cluster::silence`].
+    pub fn silence(&self) -> Option<Duration> {
+        self.shared.cluster.lock().silence(now_since(self.shared.started).at)
+    }
+
+    /// See [`Cluster::node_for_unknown_topic`].
+    pub fn node_for_unknown_topic(&self, topic: &str) -> Option<Arc<Producer>> {
+        self.shared.cluster.lock().node_for_unknown_topic(now_since(self.shared.started).at, topic)
     }
 
     /// Replaces the description of this nsqd, as soon as its ports are known.

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_protocol::{Moment, is_ephemeral};
+use grapevine_protocol::Moment;
 
 use super::Catalogue;
 use crate::NodeId;
@@ -77,6 +77,8 @@ struct Source {
     owner: NodeId,
     epoch: u64,
     ver: u64,
+    /// The time of creation that a channel had there.
+    created_at: Option<i64>,
 }
 
 impl Catalogue {
@@ -101,7 +103,7 @@ impl Catalogue {
     /// [inherited](Self::inherited_names), and those in the states of members that are down.
     pub fn names_of_absent_members(&self) -> BTreeSet<(Name, Option<Name>)> {
         let keys = self.inactive().flat_map(|(_, remote)| remote.node_state.live());
-        let of_down = keys.filter(|(key, _)| is_durable(key)).map(|(key, _)| {
+        let of_down = keys.filter(|(key, _)| key.is_durable()).map(|(key, _)| {
             (Arc::clone(&key.topic), (!key.channel.is_empty()).then(|| Arc::clone(&key.channel)))
         });
         of_down.chain(self.inherited_names()).collect()
@@ -224,7 +226,7 @@ impl Catalogue {
         let mut found = Vec::new();
         // A thousand nsqds of the owner may have the same name.
         let mut hosted = BTreeMap::new();
-        for (key, entry) in node_state.live().filter(|(key, _)| is_durable(key)) {
+        for (key, entry) in node_state.live().filter(|(key, _)| key.is_durable()) {
             let Some(value) = &entry.value else { continue };
             let seen = self.change_requests.with_requests_applied(
                 owner,
@@ -237,10 +239,9 @@ impl Catalogue {
                 .entry((&key.topic, &key.channel))
                 .or_insert_with(|| self.is_hosted(key, Some(owner)));
             if seen.is_some() && !is_hosted {
-                found.push((
-                    name_of(key),
-                    Source { owner, epoch: node_state.epoch, ver: entry.ver },
-                ));
+                let created_at = value.time().filter(|_| !key.channel.is_empty());
+                let source = Source { owner, epoch: node_state.epoch, ver: entry.ver, created_at };
+                found.push((name_of(key), source));
             }
         }
         self.names.seen_revision += 1;
@@ -258,6 +259,11 @@ impl Catalogue {
         }
     }
 
+    /// The time of creation of a channel that waits for an heir.
+    pub(super) fn creation_time_of_orphan(&self, name: &Key) -> Option<i64> {
+        self.names.orphans.get(name)?.created_at
+    }
+
     /// Notes that the node state of a member has come, or is shown again.
     pub(super) fn note_new_node_state(&mut self) {
         self.names.has_new_node_state = true;
@@ -266,7 +272,7 @@ impl Catalogue {
 
     /// Notes a write of this node's own state.
     pub(super) fn note_own_write(&mut self, key: &Key, now: Moment) {
-        if is_durable(key) {
+        if key.is_durable() {
             self.names.written_at = Some(now);
             self.names.seen_revision += u64::from(!has_name(&self.own, &name_of(key)));
         }
@@ -286,7 +292,7 @@ impl Catalogue {
         if self.names.orphans.is_empty() && self.names.inherited.is_empty() {
             return;
         }
-        for key in keys.iter().filter(|key| is_durable(key)) {
+        for key in keys.iter().filter(|key| key.is_durable()) {
             self.names.changed.insert(Arc::clone(&key.topic));
             let entry = self.node_state(owner).and_then(|node_state| node_state.entry(key));
             if entry.is_none_or(|entry| entry.value.is_some()) {
@@ -320,7 +326,10 @@ impl Catalogue {
             return;
         }
         let has_room = self.names.inherited.len() < INHERITED_MAX;
-        if has_room && self.write(name.clone(), Some(Value::REGISTERED), now) {
+        // A node that is away may learn of the channel only from its heir.
+        let created_at = source.and_then(|it| it.created_at).or(self.own_creation_time(&name));
+        let value = Value::Registered { tombstoned_at_ns: created_at };
+        if has_room && self.write(name.clone(), Some(value), now) {
             sometimes!("name_inherited");
             self.names.changed.insert(Arc::clone(&name.topic));
             self.names.inherited.insert(name, source);
@@ -359,6 +368,7 @@ impl Catalogue {
 
     fn drop_name(&mut self, name: Key, now: Moment) {
         self.mark_dirty(&name.topic);
+        self.former_topics.note_loss(&name.topic);
         self.names.orphans.remove(&name);
         if self.names.stored.remove(&name) {
             self.names.revision += 1;
@@ -413,11 +423,6 @@ fn has_name(node_state: &NodeState, name: &Key) -> bool {
     node_state.get(name).is_some() || node_state.hosts(name)
 }
 
-/// Whether `key` names a topic or channel that outlives its clients.
-fn is_durable(key: &Key) -> bool {
-    !key.topic.is_empty() && !is_ephemeral(&key.topic) && !is_ephemeral(&key.channel)
-}
-
-fn name_of(key: &Key) -> Key {
+pub(super) fn name_of(key: &Key) -> Key {
     Key { producer: ProducerId::NAMES, ..key.clone() }
 }

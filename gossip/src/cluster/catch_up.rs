@@ -27,6 +27,10 @@ impl CatchUp {
         Self { started, wanted: Vec::new(), is_over: false }
     }
 
+    pub(super) const fn started(&self) -> Moment {
+        self.started
+    }
+
     pub(super) fn end(&mut self) {
         self.wanted = Vec::new();
         self.is_over = true;

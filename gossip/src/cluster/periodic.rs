@@ -180,6 +180,7 @@ impl Cluster {
         let catalogue = &mut self.catalogue;
         Registrar { producers, catalogue, now }.hide_silent();
         self.catalogue.collect(at, self.boot.seed);
+        self.catalogue.collect_creations(now);
         self.own_changed(before, at);
         self.close_overdue(at);
         self.stalls.expire(at);

@@ -103,6 +103,11 @@ impl Absences {
         self.absent.values().filter(|it| it.forgotten_at.is_none()).map(|it| it.identity)
     }
 
+    /// All members that are down, forgotten or not, each with the time for which it has been.
+    pub(crate) fn down_times(&self, now: Moment) -> impl Iterator<Item = (Identity, Duration)> {
+        self.absent.values().map(move |it| (it.identity, it.down_for(now)))
+    }
+
     /// The members that have been down for their `forget_after`, and may be beyond a partition.
     pub(crate) fn forgotten(&self) -> impl Iterator<Item = Identity> {
         self.absent.values().filter(|it| it.forgotten_at.is_some()).map(|it| it.identity)

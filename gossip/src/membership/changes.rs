@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use foca::{Identity as _, Member, State};
+use grapevine_protocol::Moment;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use super::effects::{FocaEvent, log_refusal};
@@ -28,6 +29,11 @@ impl Membership {
         sometimes!("identity_renewed");
         self.renewals.push_back(self.effects.now);
         self.reconnect_foca();
+    }
+
+    /// The time of the last renewal, if it is recent.
+    pub(crate) fn renewed_at(&self) -> Option<Moment> {
+        self.renewals.back().copied()
     }
 
     /// Updates the active members after some came or went.

@@ -69,6 +69,11 @@ impl Membership {
         self.checks.get(identity).is_some()
     }
 
+    /// Whether this node is checking any member.
+    pub(crate) fn has_checks(&self) -> bool {
+        self.checks.len() > 0
+    }
+
     /// Whether another node has reported the death of `identity`, which has not answered since.
     pub(crate) fn is_reported_dead(&self, identity: &Identity) -> bool {
         self.checks.get(identity).is_some_and(Check::is_reported)

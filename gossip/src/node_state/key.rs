@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use grapevine_protocol::is_valid_name;
+use grapevine_protocol::{is_ephemeral, is_valid_name};
 
 use crate::codec::{Decode, Encode};
 use crate::envelope::KEYS_MAX;
@@ -64,6 +64,11 @@ impl Key {
         !self.topic.is_empty() && self.channel.is_empty()
     }
 
+    /// Whether it names a topic or channel that outlives its clients.
+    pub(crate) fn is_durable(&self) -> bool {
+        !self.topic.is_empty() && !is_ephemeral(&self.topic) && !is_ephemeral(&self.channel)
+    }
+
     pub(crate) fn is_valid(&self) -> bool {
         if self.topic.is_empty() {
             return self.channel.is_empty() && self.producer != ProducerId::NAMES;
@@ -83,11 +88,13 @@ pub(super) type Place<'a> = (&'a str, ProducerId, &'a str);
 pub enum Value {
     /// The record of a producer.
     Producer(Arc<ProducerRecord>),
-    /// A topic or channel is registered. `tombstoned_at_ns` (wall clock, ns since 1970) is a
-    /// *tombstone*: it hides the producer from this topic's `/lookup` for a while. Only the owner
-    /// ends it.
+    /// A topic or channel is registered.
+    ///
+    /// For a topic, the time is a *tombstone*: it hides the producer from this topic's `/lookup`
+    /// for a while. Only the owner ends it. For a channel, it is the time at which a subscription
+    /// has created the channel.
     Registered {
-        /// When it was tombstoned, if it is.
+        /// Wall clock, in nanoseconds since 1970.
         tombstoned_at_ns: Option<i64>,
     },
 }
@@ -95,6 +102,14 @@ pub enum Value {
 impl Value {
     /// A plain registration.
     pub const REGISTERED: Self = Self::Registered { tombstoned_at_ns: None };
+
+    /// The time of a registration, if it has one.
+    pub(crate) const fn time(&self) -> Option<i64> {
+        match self {
+            Self::Registered { tombstoned_at_ns } => *tombstoned_at_ns,
+            Self::Producer(_) => None,
+        }
+    }
 }
 
 /// A key's last write.

@@ -100,6 +100,9 @@ impl CompactedId {
 /// skips them when it reaches them.
 pub struct Channel {
     cursors: ChannelCursors,
+    /// Where the channel began in the own log, if this process has created it. An emptying or a
+    /// seek sets this to the log's beginning, because the channel then lacks no earlier message.
+    began_at: Option<Position>,
     /// Messages in flight, deferred or ready again.
     pending: PendingMessages,
     /// The channel's saved state in chapters that the topic does not deliver yet.
@@ -142,6 +145,7 @@ impl Channel {
     pub(crate) fn new(next: Position, settings: &Settings, now: Now) -> Self {
         Self {
             cursors: ChannelCursors::new(next),
+            began_at: None,
             pending: PendingMessages::default(),
             inactive: BTreeMap::new(),
             compacted_ids: BTreeSet::new(),
@@ -522,6 +526,7 @@ impl Channel {
 
     /// Forgets all pending messages, which gives the consumers their credit back.
     pub(crate) fn clear_pending(&mut self, wakes: &mut Wakes) {
+        self.began_at = Some(Position::default());
         self.pending.clear();
         self.exhausted.clear();
         self.unread_letters.clear();

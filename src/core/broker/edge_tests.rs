@@ -48,6 +48,7 @@ pub(crate) fn settings(mem_queue_size: u64) -> Arc<Settings> {
         latency_window: None,
         clock_steps: Default::default(),
         order: Default::default(),
+        hold: Default::default(),
     })
 }
 

@@ -50,6 +50,7 @@ fn settings() -> Arc<Settings> {
         latency_window: None,
         clock_steps: ClockSteps::default(),
         order: OrderLimits { channel_max: READ_AHEAD_MAX, ..OrderLimits::default() },
+        hold: Default::default(),
     })
 }
 

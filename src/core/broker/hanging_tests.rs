@@ -57,6 +57,7 @@ impl Bench {
             latency_window: None,
             clock_steps: Default::default(),
             order: Default::default(),
+            hold: Default::default(),
         };
         let log = Log::open(MemoryDisk::default(), options).unwrap().0;
         let mut topic = Topic::new(TopicName::new("t").unwrap(), log, Arc::new(settings));

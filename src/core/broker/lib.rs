@@ -31,6 +31,7 @@
 //!   `a_message_that_fails_too_often_is_a_dead_letter_also_after_a_crash`.
 //! - Backoffs, rejections, isolation and the limits on deliveries keep their promises (J1 to J5):
 //!   `grapevine simulate swarm jobs`, `job_tests.rs` and `tests/it/queues/consumers/jobs.rs`.
+//! - A late channel gets the messages since its creation: `topic/late_channels/tests.rs`.
 //! - An ephemeral channel consumes no dead letter, and `nsq_tail` no backlog: `topic/watchers.rs`.
 
 #[macro_use]
@@ -58,6 +59,7 @@ mod export_tests;
 mod gate;
 #[cfg(test)]
 mod hanging_tests;
+mod hold;
 mod id_index;
 mod ids;
 mod in_flight;
@@ -109,6 +111,7 @@ pub use device::Waited;
 pub use disk_reads::DiskReads;
 pub use export::{Export, ExportSize, LargeFile};
 pub use gate::{Gate, Lease};
+pub use hold::{HOLD_BYTES_MAX, HOLD_LINGER, HOLD_TIME_MAX, Hold, HoldLimit, HoldReview};
 pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
 pub use key_extractor::{Fields, KeyExtractor, Named, Pointer};
@@ -131,6 +134,7 @@ pub use topic::ending::EndReason;
 pub use topic::failover::{KnownChapter, Searched};
 pub use topic::gauge::Gauge;
 pub use topic::handover::Handover;
+pub use topic::late_channels::{CATCH_UP_MAX, LateChannel};
 pub use topic::leases::Moving;
 pub use topic::limits::LimitStats;
 pub use topic::order::{Blocked, OrderLimits};

@@ -145,6 +145,7 @@ fn settings() -> Arc<Settings> {
         latency_window: None,
         clock_steps: Default::default(),
         order: Default::default(),
+        hold: Default::default(),
     })
 }
 

@@ -199,6 +199,7 @@ fn load(
         latency_window: None,
         clock_steps: ClockSteps::default(),
         order: limits.clone(),
+        hold: Default::default(),
     });
     let files = TopicFiles { log: log.clone(), compacted: compacted.clone(), journal: log.clone() };
     let (topic, _) =

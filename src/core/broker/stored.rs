@@ -85,6 +85,8 @@ pub struct StoredTopic<D: Disk> {
     quiet_rounds: AtomicU64,
     /// Whether retained messages need each round, even while the topic is quiet.
     expires_soon: AtomicBool,
+    /// The size of the files that only the hold has kept at the last save.
+    held_bytes: AtomicU64,
     /// Until when a quiet topic keeps its small last files, if it has any.
     keeps_small_until: Lock<Option<Moment>>,
     /// Whether the next compaction of replicated messages includes the newest segments.
@@ -209,6 +211,7 @@ impl<D: Disk> StoredTopic<D> {
             is_touched: AtomicBool::new(true),
             quiet_rounds: AtomicU64::new(0),
             expires_soon: AtomicBool::new(false),
+            held_bytes: AtomicU64::new(0),
             keeps_small_until: Lock::default(),
             is_thorough: AtomicBool::new(false),
             on_activity: OnceLock::new(),
@@ -253,6 +256,12 @@ impl<D: Disk> StoredTopic<D> {
             && self.quiet_rounds() > QUIET_ROUNDS_MAX
             && !self.expires_soon.load(Ordering::Relaxed)
             && !self.needs_rewrite.load(Ordering::Relaxed)
+            && self.held_bytes() == 0
+    }
+
+    /// The size of the files that only the [hold](crate::Hold) keeps. An idle topic has none.
+    pub fn held_bytes(&self) -> u64 {
+        self.held_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether messages or files of the topic may become too old.
@@ -345,7 +354,10 @@ impl<D: Disk> StoredTopic<D> {
         self.mark_backlog(&mut files);
         // Segments are removed even if their dedup ids could not be written, because nothing else
         // frees a full disk.
-        let forgotten = self.lock().checkpointed(&checkpoint, written.is_ok());
+        let mut core = self.lock();
+        let forgotten = core.checkpointed(&checkpoint, written.is_ok());
+        self.held_bytes.store(core.held_bytes(), Ordering::Relaxed);
+        drop(core);
         for forgotten in forgotten.iter() {
             remove_segments(forgotten, owner);
         }
@@ -470,7 +482,9 @@ impl<D: Disk> StoredTopic<D> {
         let is_aging =
             quiet_rounds > 0 && quiet_rounds.is_multiple_of(EXPIRY_ROUNDS) && self.ages();
         let expires_soon = self.expires_soon.load(Ordering::Relaxed);
-        if quiet_rounds > 0 && !is_quiet && !is_disk_full && !is_aging && !expires_soon {
+        let must_free =
+            is_disk_full || self.held_bytes() > 0 && !self.lock().settings().hold.is_on();
+        if quiet_rounds > 0 && !is_quiet && !must_free && !is_aging && !expires_soon {
             return None;
         }
         if is_disk_full
@@ -795,6 +809,7 @@ mod tests {
             latency_window: None,
             clock_steps: Default::default(),
             order: Default::default(),
+            hold: Default::default(),
         })
     }
 

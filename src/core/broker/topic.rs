@@ -24,6 +24,7 @@ mod gathered;
 pub(crate) mod gauge;
 pub(crate) mod handover;
 mod home;
+pub(crate) mod late_channels;
 pub(crate) mod leases;
 pub(crate) mod limits;
 mod look_ahead;
@@ -61,7 +62,7 @@ use crate::topic::ending::EndReason;
 use crate::topic::replays::TopicReplays;
 use crate::topic_log::{DeferredPublish, TopicLogs};
 use crate::unsaved::UnsavedChanges;
-use crate::{Channel, Gate, IdSource, OrderLimits, Signal};
+use crate::{Channel, Gate, Hold, IdSource, OrderLimits, Signal};
 
 /// Settings shared by all topics of a node.
 #[derive(Clone, Debug)]
@@ -79,6 +80,8 @@ pub struct Settings {
     pub clock_steps: ClockSteps,
     /// The limits of the policies `in_order` and `once`.
     pub order: OrderLimits,
+    /// Whether the node keeps finished messages for channels that it may be missing.
+    pub hold: Hold,
 }
 
 impl Settings {
@@ -91,6 +94,7 @@ impl Settings {
             latency_window: None,
             clock_steps: ClockSteps::default(),
             order: OrderLimits::default(),
+            hold: Hold::default(),
         }
     }
 }
@@ -184,6 +188,8 @@ pub struct Topic<D: Disk> {
     whole_bytes_max: u64,
     /// Whether segments are kept even when all their messages are finished.
     keeps_finished: bool,
+    /// The size of the files that only the hold has kept at the last checkpoint.
+    held_bytes: u64,
     /// Whether retention is off because the disk is full.
     is_disk_full: bool,
     /// A lower bound for the `next_due` of all channels.
@@ -217,6 +223,7 @@ impl<D: Disk> Topic<D> {
             may_have_leases: false,
             whole_bytes_max: WHOLE_BYTES_MAX,
             keeps_finished: false,
+            held_bytes: 0,
             is_disk_full: false,
             next_due: Moment::MAX,
             message_count: 0,

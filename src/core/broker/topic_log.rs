@@ -43,6 +43,8 @@ pub(crate) struct TopicLog<D: Disk> {
     pub(crate) records: Log<D>,
     /// Channels may read up to here. A new channel begins here.
     pub(crate) high_watermark: Position,
+    /// A request has dropped the backlog up to here. No late channel begins earlier.
+    pub(crate) emptied_until: Position,
     /// Deferred publishes at or above `high_watermark`.
     pub(crate) deferred: Vec<DeferredPublish>,
     /// `deferred` lacks those before this position, because the log was not read for them.
@@ -72,6 +74,7 @@ impl<D: Disk> TopicLog<D> {
         Self {
             records,
             high_watermark,
+            emptied_until: Position::default(),
             deferred: Vec::new(),
             unread_end: Position::default(),
             oldest: None,

@@ -351,12 +351,13 @@ impl<H: Host> Executor<'_, H> {
         self.host().settings_changed();
     }
 
-    /// Saves a change durably, because the table is going to say that it was made.
-    fn save_topic(self, topic: &H::Topic) {
+    /// Saves a change durably, because the table is going to say that it was made. Returns whether
+    /// that has worked. The owner hears of a failure, and the next round tries again.
+    fn save_topic(self, topic: &H::Topic) -> bool {
         let owner = self.host().owner(topic);
-        topic.stored().save(self.host().now(), &owner);
-        // The owner hears of a failure, and the next round tries again.
-        drop(topic.stored().sync_all(&owner));
+        let is_written = topic.stored().save(self.host().now(), &owner);
+        let is_synced = topic.stored().sync_all(&owner).is_ok();
+        is_written && is_synced
     }
 
     fn wall_ms(self) -> u64 {

@@ -427,6 +427,18 @@ mutants! {
         "the messages of a consumer that crashes again and again come back at once each time",
     F08 TailConsumesBacklog Fleet
         "the channel of nsq_tail takes the backlog of a topic that has no other channel",
+    F09 IgnoresMissedChannels Fleet
+        "a node that was away does not create the channels that were made meanwhile",
+    F10 LateChannelBeginsAtEnd Fleet
+        "a channel that comes late to a node gets only the messages from then on",
+    F11 HoldsNothing Fleet
+        "finished messages are removed while a member is silent",
+    F12 HoldsForEver Fleet
+        "finished messages are still held after all members answer again",
+    F13 NamesNoNodeForUnknownTopic Fleet
+        "a library that asks for a topic before its first message gets no node",
+    F14 NamesNodeForDeletedTopic Fleet
+        "a library that asks for a deleted topic gets a node, and creates the topic again",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

@@ -26,6 +26,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, TopicName};
 
 pub use self::comparison::{
@@ -186,11 +187,28 @@ impl ClusterSettings {
         deleted_at > 0 && !self.within(queue).any(is_created_since)
     }
 
+    /// The time of the deletion for which [`is_deleted`](Self::is_deleted) holds.
+    pub fn standing_deletion(&self, queue: &Queue) -> Option<u64> {
+        self.is_deleted(queue).then(|| self.deleted_at(queue))
+    }
+
+    /// Whether the table knows of any deletion of a topic, in the cluster or at a single node.
+    pub fn was_deleted(&self, topic: &TopicName) -> bool {
+        mutant!(NamesNodeForDeletedTopic, return false);
+        let deletions = [Aspect::Deletion, Aspect::NodeDeletion];
+        deletions.into_iter().any(|aspect| self.of_topic(topic, aspect).is_some())
+    }
+
     /// Whether each node that has the topic must have this channel.
     pub fn is_created(&self, channel: &Queue) -> bool {
-        self.get(&channel.subject(Aspect::Creation)).is_some_and(|entry| {
-            *entry.value() == Value::Created && entry.at() > self.deleted_at(channel)
-        })
+        self.created_at(channel).is_some()
+    }
+
+    /// Since when that is so, in Unix milliseconds.
+    pub fn created_at(&self, channel: &Queue) -> Option<u64> {
+        let entry = self.get(&channel.subject(Aspect::Creation))?;
+        let is_in_force = *entry.value() == Value::Created && entry.at() > self.deleted_at(channel);
+        is_in_force.then(|| entry.at())
     }
 
     /// The channels that each node with this topic must have.
@@ -248,6 +266,13 @@ impl ClusterSettings {
     pub fn cleared_at(&self, topic: &TopicName) -> u64 {
         let before = |aspect| self.of_topic(topic, aspect).and_then(Entry::drops_before);
         before(Aspect::Emptying).max(before(Aspect::Deletion)).unwrap_or(0)
+    }
+
+    /// The same for a channel or its topic.
+    pub fn channel_cleared_at(&self, channel: &Queue) -> u64 {
+        let before = |aspect| self.get(&channel.subject(aspect)).and_then(Entry::drops_before);
+        let of_channel = before(Aspect::Emptying).max(before(Aspect::Deletion));
+        of_channel.unwrap_or(0).max(self.cleared_at(channel.topic()))
     }
 
     /// When a topic was last deleted at a single node, in Unix milliseconds; 0: never.

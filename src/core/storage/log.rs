@@ -271,9 +271,7 @@ impl<D: Disk> Log<D> {
     /// [`give_up_last`](Self::give_up_last) a small one. Only then this creates an empty file, so
     /// that numbers continue after a restart.
     pub fn release(&mut self, floor: Position) -> Vec<String> {
-        self.floor = self.floor.max(floor);
-        self.tail.release(self.floor.offset);
-        self.skips.retain(|(_, to)| to.offset > self.floor.offset);
+        self.raise_floor(floor);
         let mut names = Vec::new();
         while let Some(segment) = self.files.list().front()
             && !self.files.device.needs_files()
@@ -289,6 +287,42 @@ impl<D: Disk> Log<D> {
             names.extend(self.files.pop_front().map(|segment| segment.name()));
         }
         names
+    }
+
+    fn raise_floor(&mut self, floor: Position) {
+        self.floor = self.floor.max(floor);
+        self.tail.release(self.floor.offset);
+        self.skips.retain(|(_, to)| to.offset > self.floor.offset);
+    }
+
+    /// Whether each record goes to a file at once. No I/O.
+    pub fn writes_through(&self) -> bool {
+        self.options.mode == Mode::WriteThrough
+    }
+
+    /// As [`release`](Self::release), but all files stay. Returns the bytes of those that would
+    /// have gone. No I/O.
+    pub fn release_keeping_files(&mut self, floor: Position) -> u64 {
+        self.raise_floor(floor);
+        let segments = self.files.list();
+        let finished = segments.iter().take_while(|segment| segment.end.seq <= self.floor.seq);
+        let is_large = |last: &Segment| last.bytes() >= self.last_removed_bytes_min();
+        let removable =
+            finished.enumerate().filter(|(at, it)| at + 1 < segments.len() || is_large(it));
+        removable.map(|(_, segment)| segment.bytes()).sum()
+    }
+
+    /// Lets the log begin with its first file again, as it does after a start. That is safe only if
+    /// the files have all released records. No I/O.
+    pub fn reopen_released(&mut self) {
+        if self.writes_through() {
+            self.floor = Position::default();
+        }
+    }
+
+    /// The size from which a finished last segment is removed.
+    fn last_removed_bytes_min(&self) -> u64 {
+        self.drained_bytes_min.min(self.options.segment_bytes_max)
     }
 
     /// Lets a small last segment go too, until the next append. No I/O.
@@ -434,7 +468,7 @@ impl<D: Disk> Log<D> {
         if self.floor.seq > last.end.seq {
             return true; // new records go to another segment
         }
-        let is_large = last.bytes() >= self.drained_bytes_min.min(self.options.segment_bytes_max);
+        let is_large = last.bytes() >= self.last_removed_bytes_min();
         let is_last_written = last.end == self.end && self.options.mode != Mode::MemoryOnly;
         if last.is_empty() || !is_large || !is_last_written {
             return false;

@@ -1,8 +1,9 @@
-//! Regular work on the topics of this node: checkpoints, syncs and dead letters.
+//! Regular work on the topics of this node: checkpoints, syncs, dead letters and missed channels.
 
 pub(crate) mod checkpointer;
 pub(crate) mod dead_letters;
 pub(crate) mod disk_watch;
+pub(crate) mod missed_channels;
 pub(crate) mod syncer;
 
 use std::time::Duration;

@@ -103,7 +103,7 @@ impl HttpConsumers {
             http_consumer.topic.unlocked().await;
             return Ok(http_consumer);
         }
-        topic.channels().create_for_client(channel).await;
+        topic.channels().create_for_consumer(channel).await;
         // Each record of the channel would make all nodes exchange their settings once more.
         if !is_shared {
             topic.channels().share(channel).await;

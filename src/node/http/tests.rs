@@ -64,6 +64,7 @@ impl Bench {
                 latency_window: None,
                 clock_steps: Default::default(),
                 order: Default::default(),
+                hold: Default::default(),
             },
             durability: Durability::Os,
             segment_bytes_max: options.max_bytes_per_file,

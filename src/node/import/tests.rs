@@ -53,6 +53,7 @@ fn load(data_path: &DataPath, name: &str) -> (Topic<DataDisk>, SavedTopic) {
         latency_window: None,
         clock_steps: Default::default(),
         order: Default::default(),
+        hold: Default::default(),
     };
     let name = TopicName::new(name).unwrap();
     let now = Clock::start().now();

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 
 use grapevine_admin::health::Disk;
+use grapevine_broker::HoldReview;
 use grapevine_executor::{Host as _, HostedTopic as _};
 use grapevine_protocol::TopicName;
+use tracing::info;
 
 use super::Registry;
 use crate::Topic;
@@ -65,6 +67,12 @@ impl Registry {
         let disk = size_and_free(&self.data_path);
         let is_full = self.has_given_up_reserve() || disk.is_some_and(has_no_space);
         self.disk_space.note_full(is_full, self.clock.moment());
+
+        // The hold ends before space is short, so its bytes cost no retained message or publish.
+        let held = self.review_hold(self.disk_space.bytes_above_spare(used, disk));
+        let used = used.saturating_sub(held);
+        let disk = disk.map(|it| Disk { free: it.free.saturating_add(held), ..it });
+
         let after_exports = disk.map(|it| Disk { free: it.free.saturating_add(doubled), ..it });
         let bytes = self.disk_space.bytes_to_free(used.saturating_sub(doubled), after_exports);
         let freed = self.give_up_retained(bytes);
@@ -77,6 +85,28 @@ impl Registry {
         if self.disk_space.is_low() || self.health.is_disk_full() {
             self.disk_space.look_for_backup(self.data_path());
         }
+    }
+
+    /// Begins or ends the hold, which may take a share of `free_bytes`. Returns the bytes it has.
+    pub(super) fn review_hold(&self, free_bytes: u64) -> u64 {
+        let held_bytes = self.held_bytes();
+        let review =
+            HoldReview { silence: self.cluster.handle().silence(), held_bytes, free_bytes };
+        let limit = self.settings.hold.review(self.clock.moment(), review);
+        if let Some(limit) = limit.filter(|_| held_bytes > 0) {
+            info!(
+                limit = limit.name(),
+                bytes = held_bytes,
+                "removing the finished messages that were held while a member was silent; a \
+                 channel that was created beyond a network partition misses them"
+            );
+        }
+        held_bytes
+    }
+
+    /// The bytes of finished messages that only the hold keeps.
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.active.list().iter().map(|topic| topic.storage().held_bytes()).sum()
     }
 
     /// The bytes of retained messages that are being copied, or whose originals are about to go.

@@ -25,6 +25,8 @@ impl Registry {
                 Err(_) => warn!(name, "directory with an invalid topic name skipped"),
             }
         }
+        // The first checkpoint must not remove what the last process has held.
+        self.review_hold(u64::MAX);
         self.startup.begin("topics loaded", names.len() as u64);
         let highest_id = AtomicU64::new(0);
         let failed = parking_lot::Mutex::new(None);
@@ -69,7 +71,7 @@ impl Registry {
     }
 
     fn loaded(&self, topic: Arc<Topic>) {
-        self.cluster.topic_created(topic.name());
+        self.cluster.topic_loaded(topic.name());
         for channel in topic.channels().names() {
             self.cluster.channel_created(topic.name(), &channel);
         }

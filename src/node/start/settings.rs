@@ -18,6 +18,7 @@ pub(super) fn registry_options(options: &Options) -> RegistryOptions {
                 .unwrap_or(usize::MAX),
             latency_window: has_percentiles.then_some(options.e2e_processing_latency_window_time),
             clock_steps: Default::default(),
+            hold: Default::default(),
             order: OrderLimits {
                 ids_max: usize::try_from(options.max_once_ids)
                     .unwrap_or(usize::MAX)

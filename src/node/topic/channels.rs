@@ -78,6 +78,17 @@ impl<'a> Channels<'a> {
         self.topic.unlocked().await;
     }
 
+    /// The same for a subscription. A channel that it creates also comes to the nodes that are
+    /// away, because its consumer cannot find these.
+    pub(crate) async fn create_for_consumer(self, channel: &ChannelName) {
+        self.topic.unlocked().await;
+        if !channel.is_ephemeral() && !self.contains(channel) {
+            let gossip = self.topic.registry.cluster().handle();
+            gossip.write(|own| own.expect_subscribed_channel(&self.topic.name, channel));
+        }
+        self.create_for_client(channel).await;
+    }
+
     /// Has all nodes of the topic create a channel, because a consumer of all nodes uses it.
     pub(crate) async fn share(self, channel: &ChannelName) {
         let queue = Queue::new(self.topic.name.clone(), Some(channel.clone()));
@@ -173,6 +184,8 @@ impl<'a> Channels<'a> {
         let found = self.topic.change(|core, _, wakes| core.empty_channel(channel, wakes));
         if found {
             self.topic.storage().save();
+            let gossip = self.topic.registry.cluster().handle();
+            gossip.write(|own| own.note_emptied(&self.topic.name, channel));
         }
         found
     }

@@ -99,6 +99,11 @@ impl<'a> Storage<'a> {
         }
     }
 
+    /// Bytes of finished messages that only the hold keeps.
+    pub(crate) fn held_bytes(self) -> u64 {
+        self.core.held_bytes()
+    }
+
     /// Bytes of finished messages that only retention keeps.
     pub(crate) fn retained_bytes(self) -> u64 {
         self.core.lock().retained_bytes()

@@ -31,6 +31,7 @@ async fn registry(folder: &Path) -> Arc<Registry> {
             latency_window: None,
             clock_steps: Default::default(),
             order: Default::default(),
+            hold: Default::default(),
         },
         durability: Durability::Os,
         segment_bytes_max: 100_000,

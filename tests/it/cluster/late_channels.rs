@@ -2,7 +2,7 @@
 
 use crate::support::{Cluster, GATEWAY_PORTS, Nsqd, RawClient, eventually, gateway_address};
 
-fn channels(node: &Nsqd) -> Vec<String> {
+pub(super) fn channels(node: &Nsqd) -> Vec<String> {
     let stats = node.get("/stats?format=json&topic=t").json();
     let all = stats["topics"][0]["channels"].as_array().cloned().unwrap_or_default();
     all.iter().map(|it| it["channel_name"].as_str().expect("a name").to_owned()).collect()
@@ -10,7 +10,7 @@ fn channels(node: &Nsqd) -> Vec<String> {
 
 /// Makes a channel in each way, and leaves no consumer at a gateway behind.
 fn make_channels(node: &Nsqd) {
-    drop(node.consumer("t", "local", 0));
+    node.create_channel("t", "local");
     let mut consumer = RawClient::v2(&gateway_address(node, "TCP"));
     consumer.command("SUB t subscribed", None);
     consumer.expect_ok();

@@ -4,7 +4,9 @@
 //! *witnesses*: members that knew all these names. If one of them still runs, the cluster has kept
 //! each name that was not deleted. Without a witness every name is registered again.
 //!
-//! The file also has the names of running members, in case this node starts again before them.
+//! The file also has the names of running members, in case this node starts again before them. And
+//! it has the [times at which channels were created](crate::catalogue::creations), and the
+//! [topics that are gone](crate::catalogue::former_topics).
 //!
 //! Gossip keeps no durable record of a deletion, because without a common clock it could not be
 //! ordered against a later creation. If a witness runs, the starting node drops the names that the
@@ -15,8 +17,10 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
-use super::{Catalogue, Source, has_name, is_durable, name_of, of_topic};
+use super::{Catalogue, Source, has_name, name_of, of_topic};
 use crate::NodeId;
+use crate::catalogue::creations::CreationTimes;
+use crate::catalogue::former_topics::FormerTopics;
 use crate::node_state::{Entry, Key, ProducerId};
 
 /// Largest file of names, for its writer and its reader: twice the limit for names.
@@ -66,6 +70,8 @@ pub struct StoredNames {
     pub(super) inherited: BTreeSet<Key>,
     /// Names that this node lacks, each with a running member that had it.
     seen: BTreeMap<Key, NodeId>,
+    creation_times: CreationTimes,
+    former_topics: FormerTopics,
 }
 
 impl StoredNames {
@@ -78,6 +84,10 @@ impl StoredNames {
                 stored.witnesses.extend(Witness::parse(witness));
             } else if let Some(seen) = line.strip_prefix(SEEN_LINE) {
                 stored.seen.extend(parse_seen(seen));
+            } else if CreationTimes::has_line(line) {
+                stored.creation_times.read_line(line);
+            } else if FormerTopics::has_line(line) {
+                stored.former_topics.read_line(line);
             } else if line == LEFT_LINE {
                 stored.has_left = true;
             } else if line == INHERITED_LINE {
@@ -85,7 +95,7 @@ impl StoredNames {
             } else if let Some((topic, channel)) = line.split_once(' ') {
                 let names = if is_inherited { &mut stored.inherited } else { &mut stored.created };
                 let name = Key::new(ProducerId::NAMES, topic, channel);
-                if name.is_valid() && is_durable(&name) {
+                if name.is_valid() && name.is_durable() {
                     names.insert(name);
                 }
             }
@@ -95,22 +105,10 @@ impl StoredNames {
 
     /// The text of the file. The line of a name has a topic, a space and maybe a channel.
     pub fn text(&self) -> String {
-        if self.is_empty() {
-            return String::new();
-        }
-        let witnesses = self.witnesses.iter();
-        let witnesses = witnesses.map(|it| format!("{WITNESS_LINE}{}/{}\n", it.node, it.epoch));
-        let line = |name: &Key| format!("{} {}\n", name.topic, name.channel);
-        let lines = witnesses
-            .chain(self.has_left.then(|| format!("{LEFT_LINE}\n")))
-            .chain(self.created.iter().map(line))
-            .chain([format!("{INHERITED_LINE}\n")])
-            .chain(self.inherited.iter().map(line))
-            .chain(self.seen.iter().map(|(name, owner)| {
-                format!("{SEEN_LINE}{owner}/{}/{}\n", name.topic, name.channel)
-            }));
+        let names = (!self.is_empty()).then(|| self.lines_of_names());
+        let times = self.creation_times.lines().chain(self.former_topics.lines());
         let mut text = String::new();
-        for line in lines {
+        for line in names.into_iter().flatten().chain(times) {
             if text.len() + line.len() > NAMES_FILE_BYTES_MAX {
                 tracing::warn!("too many names of topics and channels; not all are stored");
                 break;
@@ -118,6 +116,20 @@ impl StoredNames {
             text += &line;
         }
         text
+    }
+
+    fn lines_of_names(&self) -> impl Iterator<Item = String> {
+        let witnesses = self.witnesses.iter();
+        let witnesses = witnesses.map(|it| format!("{WITNESS_LINE}{}/{}\n", it.node, it.epoch));
+        let line = |name: &Key| format!("{} {}\n", name.topic, name.channel);
+        witnesses
+            .chain(self.has_left.then(|| format!("{LEFT_LINE}\n")))
+            .chain(self.created.iter().map(line))
+            .chain([format!("{INHERITED_LINE}\n")])
+            .chain(self.inherited.iter().map(line))
+            .chain(self.seen.iter().map(|(name, owner)| {
+                format!("{SEEN_LINE}{owner}/{}/{}\n", name.topic, name.channel)
+            }))
     }
 
     fn is_empty(&self) -> bool {
@@ -153,12 +165,14 @@ fn parse_seen(text: &str) -> Option<(Key, NodeId)> {
     let (topic, channel) = name.split_once('/')?;
     let name = Key::new(ProducerId::NAMES, topic, channel);
     let owner = NodeId(u64::from_str_radix(owner, 16).ok()?);
-    (name.is_valid() && is_durable(&name)).then_some((name, owner))
+    (name.is_valid() && name.is_durable()).then_some((name, owner))
 }
 
 impl Catalogue {
     /// Shows the names of the last run, until [`register_stored`](Self::register_stored).
-    pub(crate) fn restore_names(&mut self, stored: StoredNames) {
+    pub(crate) fn restore_names(&mut self, mut stored: StoredNames) {
+        self.creations.restore(std::mem::take(&mut stored.creation_times));
+        self.former_topics = std::mem::take(&mut stored.former_topics);
         for name in stored.all() {
             self.mark_dirty(&name.topic);
         }
@@ -187,6 +201,7 @@ impl Catalogue {
             std::mem::take(&mut self.names.stored);
         for name in created.iter().chain(&inherited).chain(seen.keys()) {
             self.mark_dirty(&name.topic);
+            self.former_topics.note_loss(&name.topic);
         }
         let has_own = !created.is_empty() || !inherited.is_empty();
         if has_witness {
@@ -205,7 +220,9 @@ impl Catalogue {
             // A member that is back knows best whether it still has the name.
             if self.running_node_state(owner).is_none() && !self.knows_name(&name) {
                 self.names.changed.insert(name.topic.clone());
-                self.names.orphans.insert(name, Source { owner, epoch: 0, ver: 0 });
+                self.names
+                    .orphans
+                    .insert(name, Source { owner, epoch: 0, ver: 0, created_at: None });
             }
         }
         self.names.revision += 1;
@@ -214,6 +231,8 @@ impl Catalogue {
     /// A number that changes with the durable names of running members.
     pub fn seen_revision(&self) -> u64 {
         self.names.seen_revision
+            + self.creations.times().seen_revision()
+            + self.former_topics.revision()
     }
 
     /// Notes the writes above version `before` of a running member. Most of them give it no new
@@ -234,7 +253,7 @@ impl Catalogue {
             !node_state.entry(&name).is_some_and(is_old)
                 && !node_state.registrations(&name).any(|(_, entry)| is_old(entry))
         };
-        if keys.iter().filter(|key| is_durable(key)).any(changes_names) {
+        if keys.iter().filter(|key| key.is_durable()).any(changes_names) {
             self.names.seen_revision += 1;
         }
     }
@@ -244,7 +263,7 @@ impl Catalogue {
         let running =
             self.remote_states().filter_map(|(it, _)| Some((it, self.running_node_state(it)?)));
         let keys = running.flat_map(|(owner, all)| all.live().map(move |(key, _)| (key, owner)));
-        let durable = keys.take(SEEN_KEYS_MAX).filter(|(key, _)| is_durable(key));
+        let durable = keys.take(SEEN_KEYS_MAX).filter(|(key, _)| key.is_durable());
         let mut owners = BTreeMap::new();
         for (key, owner) in durable {
             owners.insert((&key.topic, &key.channel), (key, owner));
@@ -255,7 +274,7 @@ impl Catalogue {
 
     /// A number that changes with the names to store.
     pub fn names_revision(&self) -> u64 {
-        self.names.revision
+        self.names.revision + self.creations.times().own_revision()
     }
 
     /// Whether the other members have had time to learn every name of this node.
@@ -288,10 +307,13 @@ impl Catalogue {
             // The old witnesses have not seen the names of this run.
             stored.witnesses.clear();
         }
+        stored.creation_times = self.creations.times().clone();
+        stored.former_topics = self.former_topics.clone();
         stored
     }
 
-    fn knows_name(&self, name: &Key) -> bool {
+    /// Whether a node state has the name, or it waits for an heir.
+    pub(in crate::catalogue) fn knows_name(&self, name: &Key) -> bool {
         let mut node_states = self.owners(&name.topic).filter_map(|owner| self.node_state(owner));
         self.names.orphans.contains_key(name)
             || node_states.any(|node_state| has_name(node_state, name))

@@ -122,6 +122,7 @@ impl Process {
             latency_window: None,
             clock_steps: Default::default(),
             order,
+            hold: Default::default(),
         };
         Self {
             topics: BTreeMap::new(),

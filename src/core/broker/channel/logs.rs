@@ -109,6 +109,29 @@ impl Channel {
         self.wake_for(self.waiting(), wakes);
     }
 
+    /// Where the channel began in the own log, if that is known.
+    pub(crate) const fn began_at(&self) -> Option<Position> {
+        self.began_at
+    }
+
+    pub(crate) const fn set_began_at(&mut self, position: Position) {
+        self.began_at = Some(position);
+    }
+
+    /// Takes messages from before the position at which the channel began.
+    pub(crate) fn receive_missed(
+        &mut self,
+        ready: Vec<PendingMessage>,
+        deferred: Vec<DeferredPublish>,
+        wakes: &mut Wakes,
+    ) {
+        self.counters.messages += (ready.len() + deferred.len()) as u64;
+        for publish in deferred {
+            self.defer(publish.pending, publish.due);
+        }
+        self.add_ready(ready, wakes);
+    }
+
     /// Skips the records of a log from `from` up to `to`, which the channel never gets.
     pub(crate) fn skip(&mut self, log_id: LogId, from: u64, to: Position) {
         self.is_dirty |= self.cursors.change(log_id, |cursor| cursor.skip(from, to)).is_some();

@@ -58,6 +58,7 @@ impl<D: Disk> Topic<D> {
     /// Adds a channel without releasing the backlog to it.
     pub(crate) fn insert_channel(&mut self, name: &ChannelName, now: Now) {
         let mut created = Channel::new(self.logs.own.high_watermark, &self.settings, now);
+        created.set_began_at(self.logs.own.high_watermark);
         let rules = self.limits.apply_to_channel(&self.name, name);
         created.set_rules(rules, &self.settings, self.chapters.is_any_awaited());
         if self.is_exporting() && !name.is_ephemeral() {

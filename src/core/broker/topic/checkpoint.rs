@@ -155,6 +155,8 @@ impl<D: Disk> Topic<D> {
         if checkpoint.has_compacted && !is_written {
             self.unsaved.compacted_not_written();
         }
+        let is_holding = self.settings.hold.is_on() && !self.is_disk_full;
+        self.held_bytes = 0;
         let mut forgotten = Vec::new();
         for &(id, floor) in &checkpoint.floors {
             // A channel may have been rewound since the checkpoint was taken.
@@ -167,6 +169,12 @@ impl<D: Disk> Topic<D> {
                 continue;
             }
             let floor = log.free_below(log.unsaved.map_or(floor, |unsaved| unsaved.min(floor)));
+            // The other nodes decide when a chapter goes. And a log that keeps messages in memory
+            // would have to write them.
+            if is_holding && id == LogId::OWN && log.records.writes_through() {
+                self.held_bytes = log.records.release_keeping_files(floor);
+                continue;
+            }
             let segments = log.records.release(floor);
             if !segments.is_empty() {
                 let has_replicas = log.role().is_some_and(|role| role != Role::LocalOnly);

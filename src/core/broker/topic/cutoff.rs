@@ -77,7 +77,7 @@ impl<D: Disk> Topic<D> {
     /// A log cannot be read. Nothing is dropped then.
     pub fn drop_older_in_backlog(&mut self, cutoff: i64, now: Now) -> io::Result<()> {
         for (id, end) in self.ends_of_older(cutoff, now)? {
-            self.drop_backlog(id, end);
+            self.empty_backlog_until(id, end);
         }
         Ok(())
     }

@@ -263,7 +263,7 @@ impl<D: Disk> Topic<D> {
         let may_drop =
             log.is_some_and(|log| log.high_watermark < position && position <= log.records.end());
         if may_drop {
-            self.drop_backlog(id, position);
+            self.empty_backlog_until(id, position);
         }
         may_drop
     }

@@ -202,6 +202,7 @@ mod tests {
             latency_window: None,
             clock_steps: Default::default(),
             order: Default::default(),
+            hold: Default::default(),
         };
         let log = Log::open(MemoryDisk::default(), options).expect("a memory disk opens").0;
         let name = TopicName::new("t").expect("valid");

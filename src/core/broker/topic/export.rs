@@ -9,6 +9,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::time::Duration;
 
 use grapevine_storage::{Batch, ChapterName, Disk, LogId, Position, Ranges, Reader, SavedChapter};
 
@@ -56,6 +57,13 @@ impl<D: Disk> Topic<D> {
         let waits = is_exporting && self.export_waits_for_answers();
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
             channel.set_suspended(is_exporting && (channel.is_ordered() || !waits), wakes);
+        }
+    }
+
+    /// Makes the export void that is under way, so that the next one is planned anew.
+    pub(super) fn restart_export(&mut self, now: Now) {
+        if let Some(at) = &mut self.suspended_at {
+            *at = now.mono.max(*at + Duration::from_nanos(1));
         }
     }
 

@@ -27,6 +27,11 @@ impl<D: Disk> Topic<D> {
         self.keeps_finished = true;
     }
 
+    /// The size of the files that only the hold keeps.
+    pub(crate) const fn held_bytes(&self) -> u64 {
+        self.held_bytes
+    }
+
     /// The size of the topic's message files in bytes. This does no I/O.
     pub fn disk_bytes(&self) -> u64 {
         let segments = self.logs.iter().flat_map(|(_, log)| log.records.segments());

@@ -78,6 +78,10 @@ impl<D: Disk> Topic<D> {
         own.deferred =
             deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
         own.high_watermark = high_watermark;
+        // No channel has had the records before a backlog, so a request may have dropped them.
+        if is_held_back {
+            own.emptied_until = high_watermark;
+        }
         if let Some(end) = found.topic.and_then(|topic| topic.exported_end) {
             own.end_retention_of_exported(end.min(high_watermark));
         }

@@ -87,7 +87,15 @@ impl<D: Disk> Topic<D> {
         self.forget_ids();
         for id in self.logs.with_backlog() {
             let end = self.logs.get(id).map(|log| log.records.end());
-            self.drop_backlog(id, end.unwrap_or_default());
+            self.empty_backlog_until(id, end.unwrap_or_default());
         }
+    }
+
+    /// Drops the backlog of a log up to `to` on request, so that no late channel gets it either.
+    pub(crate) fn empty_backlog_until(&mut self, id: LogId, to: Position) {
+        if let Some(log) = self.logs.get_mut(id).filter(|log| log.high_watermark < to) {
+            log.emptied_until = to;
+        }
+        self.drop_backlog(id, to);
     }
 }

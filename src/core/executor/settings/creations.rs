@@ -1,15 +1,20 @@
-//! Gives the channels that were made for the whole cluster to each node of their topic.
+//! Gives this node the channels that were made elsewhere, with the messages since then.
 //!
-//! Such a channel comes from `grapevine create`, or from a consumer of all nodes. A node creates it
-//! when it learns of it, or when it gets the topic. It does not do so again and again, so a channel
-//! that is deleted at one node's own port stays deleted there.
+//! A channel for the whole cluster comes from `grapevine create`, or from a consumer of all nodes.
+//! Any other subscribed channel comes only if this node has missed it, which gossip decides. A node
+//! creates a channel when it learns of it, or when it gets the topic. It does not do so again and
+//! again, so a channel that is deleted at one node's own port stays deleted there.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use grapevine_broker::LateChannel;
+use grapevine_gossip::MissedChannel;
 use grapevine_hooks::mutant;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Aspect, Queue, Subject, Value};
+use grapevine_replication::{Aspect, PauseScope, Queue, Subject, Value};
 
+use super::cutoff::end_of_millisecond;
 use crate::{Executor, Host, HostedTopic as _};
 
 impl<H: Host> Executor<'_, H> {
@@ -50,19 +55,73 @@ impl<H: Host> Executor<'_, H> {
     /// Creates a channel, if this node has its topic. `others` are the channels of that topic whose
     /// creation this node has learned of at the same time.
     pub(super) fn follow_creation(self, queue: &Queue, others: &[ChannelName]) {
-        let is_created = |channel: &&ChannelName| {
-            self.host().replicator().settings().is_created(&queue.with_channel(channel))
+        let created = |channel: &ChannelName| {
+            let queue = queue.with_channel(channel);
+            let at = self.host().replicator().settings().created_at(&queue)?;
+            self.late_channel(&queue, end_of_millisecond(at))
         };
-        let Some(channel) = queue.channel().filter(is_created) else { return };
+        let Some(name) = queue.channel() else { return };
+        let Some(channel) = created(name) else { return };
         let Some(topic) = self.host().topic_after_creation(queue.topic()) else { return };
 
-        let mut channels = vec![channel.clone()];
-        if !topic.stored().lock().has_channel(channel) {
+        let mut channels = vec![channel];
+        if !topic.stored().lock().has_channel(name) {
             // If they were created one by one, the first would get the topic's backlog alone.
-            channels.extend(others.iter().filter(is_created).cloned());
+            channels.extend(others.iter().filter(|it| *it != name).filter_map(created));
         }
-        self.host().create_channels(&topic, &channels);
-        self.save_topic(&topic);
+        self.add_late_channels(&topic, &channels);
+    }
+
+    /// Creates the channels that gossip says this node has missed, if it has their topics. Returns
+    /// those that are dealt with. The others must be tried again.
+    pub fn take_missed_channels(self, missed: &[MissedChannel]) -> Vec<MissedChannel> {
+        // No emptying or deletion may be applied between a look at the table and the creation.
+        let _changing = self.state().settings().changing.lock();
+        let of_topics = missed.chunk_by(|one, next| one.topic() == next.topic());
+        of_topics.filter(|missed| self.take_missed_of_topic(missed)).flatten().cloned().collect()
+    }
+
+    fn take_missed_of_topic(self, missed: &[MissedChannel]) -> bool {
+        let name = TopicName::new(missed[0].topic()).ok();
+        // A topic that this node gets later begins with all channels that the cluster knows.
+        let Some(topic) = name.and_then(|name| self.host().topic_after_creation(&name)) else {
+            return true;
+        };
+        let late = |channel: &MissedChannel| {
+            let queue = Queue::parse(channel.topic(), Some(channel.channel()))?;
+            let deleted_at = self.host().replicator().settings().standing_deletion(&queue);
+            // A node that has missed a deletion announces the channel until it has caught up.
+            if deleted_at.is_some_and(|at| channel.created_at() < end_of_millisecond(at)) {
+                return None;
+            }
+            let late = self.late_channel(&queue, channel.created_at())?;
+            Some(late.created_here_at(channel.created_here_at()))
+        };
+        let channels = Vec::from_iter(missed.iter().filter_map(late));
+        channels.is_empty() || self.add_late_channels(&topic, &channels)
+    }
+
+    /// A channel that wants the messages since its creation, but none that the cluster has dropped.
+    fn late_channel(self, queue: &Queue, created_at: i64) -> Option<LateChannel> {
+        let cleared_at = self.host().replicator().settings().channel_cleared_at(queue);
+        let since = created_at.max(end_of_millisecond(cleared_at));
+        Some(LateChannel::new(queue.channel()?.clone(), since))
+    }
+
+    /// Returns whether the topic has the channels on its disk now.
+    fn add_late_channels(self, topic: &Arc<H::Topic>, channels: &[LateChannel]) -> bool {
+        // The first channel would take all messages of a topic that has lost its journal.
+        if topic.stored().takes_lack_of_channels() {
+            self.host().create_known_channels(topic);
+        }
+        let created = self.change(topic, |core, now, wakes| {
+            let created = core.add_late_channels(channels, now, wakes);
+            self.begin_channels(topic.name(), core, &created, PauseScope::Cluster, wakes);
+            (!core.is_exiting()).then_some(created)
+        });
+        let Some(created) = created else { return false };
+        self.host().channels_created(topic, &created);
+        self.save_topic(topic)
     }
 
     /// The channels that a new topic begins with, given those that gossip has made `known`.

@@ -58,6 +58,11 @@ impl Cutoff {
 
     /// The end of the request's millisecond, as a wall time.
     pub(super) const fn wall(self) -> i64 {
-        self.before.cast_signed().saturating_add(1).saturating_mul(NS_PER_MS)
+        end_of_millisecond(self.before)
     }
+}
+
+/// The wall time at which a millisecond of the settings ends.
+pub(super) const fn end_of_millisecond(unix_ms: u64) -> i64 {
+    unix_ms.cast_signed().saturating_add(1).saturating_mul(NS_PER_MS)
 }

@@ -1,5 +1,6 @@
 //! Metrics of the disk: its space and its failures.
 
+use grapevine_broker::HoldLimit;
 use grapevine_storage::Wait;
 
 use super::exposition::Exposition;
@@ -24,6 +25,11 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry, may_wait: bool) 
     page.metric("grapevine_disk_max_bytes", help).maybe(bytes_max);
     let help = "Bytes of messages on disk, if -max-disk-bytes is set.";
     page.metric("grapevine_disk_used_bytes", help).maybe(used);
+    let help = "Bytes of finished messages that are held because a member is silent.";
+    page.metric("grapevine_held_bytes", help).add(&[], registry.held_bytes());
+    let help = "Times that a limit has ended the hold of finished messages, by limit.";
+    let ends = HoldLimit::ALL.map(|limit| (limit.name(), registry.settings().hold.ends_by(limit)));
+    page.metric("grapevine_hold_limits_total", help).by("limit", ends);
     let of_tasks = registry.health().failures();
     let help = "Failed disk operations since startup, by task.";
     let failures = of_tasks.map(|it| (it.task.name(), it.total));

@@ -99,7 +99,7 @@ impl Session {
         let mut result = Err(SubscribeError::Exiting);
         for _ in 0..SUBSCRIBE_ATTEMPTS_MAX {
             let found = registry.topic(&topic).await.map_err(ClientError::sub_failed)?;
-            found.channels().create_for_client(&channel).await;
+            found.channels().create_for_consumer(&channel).await;
             // A leg stands for a consumer of all nodes, or of a home, which is one queue for all.
             if self.settings.rings {
                 Box::pin(found.channels().share(&channel)).await;

@@ -1,0 +1,321 @@
+//! Finds the channels that were created while no consumer could find this node.
+//!
+//! A consumer subscribes at the nodes that its lookup lists, and asks again only after a minute. So
+//! a node that was down, cut off or new would lack the channel for that long, and its other
+//! channels would finish the messages. A channel that a subscription creates therefore has its time
+//! of creation in gossip. Each node judges each such time once, when it first hears of it:
+//!
+//! | The node hears of it | The channel is |
+//! |---|---|
+//! | at once, while lookups have listed it for the topic for some seconds | left alone |
+//! | late, or with the first state of its owner's process | missed |
+//! | before, or just after, lookups list it for the topic | missed |
+//! | just after a member has returned, or after others had taken it for dead | missed |
+//!
+//! In the first row the consumer has chosen its nodes, as the consumer of a shard does. The times
+//! that were judged are stored, so a restart brings neither such a channel nor one that was deleted
+//! at this node.
+//!
+//! A topic that this node has created before it met its cluster has missed all of its channels.
+
+mod times;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
+
+pub(super) use self::times::CreationTimes;
+use self::times::TimeRange;
+use super::Catalogue;
+use super::names::name_of;
+use crate::NodeId;
+use crate::cluster::ClusterTime;
+use crate::node_state::{Key, Name, ProducerId, Value};
+
+/// A channel is late if this node hears of it so long after its creation. That finds the network
+/// partitions that end before any member counts as down.
+const LATE_AFTER_NS: i64 = 1_000_000_000;
+
+/// How long a change of this node may take to reach a lookup, and a subscription to come back.
+const FOUND_AFTER: Duration = Duration::from_secs(3);
+
+/// How long after its first contact this node may still get the channels of the cluster.
+const FIRST_CONTACT_TAKES: Duration = Duration::from_secs(10);
+
+/// Time between two searches for the entries of channels that are gone.
+const SWEEP_PERIOD: Duration = Duration::from_secs(3600);
+
+/// Stands for the time of a channel that has none, and is older than any message.
+const LONG_AGO: i64 = 1;
+
+/// A channel that this node must have, with the messages since its creation.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct MissedChannel {
+    name: Key,
+    created: TimeRange,
+    created_here_at: Option<i64>,
+}
+
+impl MissedChannel {
+    /// Its topic, which this node may not have.
+    pub fn topic(&self) -> &str {
+        &self.name.topic
+    }
+
+    /// Its name.
+    pub fn channel(&self) -> &str {
+        &self.name.channel
+    }
+
+    /// When another node has created it, in Unix nanoseconds.
+    pub const fn created_at(&self) -> i64 {
+        self.created.first()
+    }
+
+    /// The time of creation that it has at this node, if it has one.
+    pub const fn created_here_at(&self) -> Option<i64> {
+        self.created_here_at
+    }
+}
+
+/// A time of creation that is new to this node.
+#[derive(Debug)]
+struct Arrival {
+    name: Key,
+    created_at: i64,
+    /// Whether it came with the first state of a process, which may have been out of reach.
+    is_in_first_state: bool,
+}
+
+/// Whether this node's nsqd takes subscriptions.
+#[derive(Clone, Copy, Debug, Default)]
+enum Service {
+    #[default]
+    Starting,
+    Since(Moment),
+    Ended,
+}
+
+/// What this node knows of the creation of channels. All keys have the producer
+/// [`ProducerId::NAMES`].
+#[derive(Debug, Default)]
+pub(super) struct Creations {
+    times: CreationTimes,
+    arrivals: Vec<Arrival>,
+    /// These are not stored as judged until the node has acted, so a crash finds them again.
+    missed: BTreeMap<Key, TimeRange>,
+    service: Service,
+    /// When this node has registered each of its newest topics.
+    new_topics: BTreeMap<Name, Moment>,
+    /// Whether contact has been restored since the last review, and when it last was.
+    has_returned: bool,
+    returned_at: Option<Moment>,
+    /// When this process first had its cluster. `None` while it looks for that.
+    joined_at: Option<Moment>,
+    swept_at: Option<Moment>,
+}
+
+impl Creations {
+    pub(super) const fn times(&self) -> &CreationTimes {
+        &self.times
+    }
+
+    pub(super) fn restore(&mut self, times: CreationTimes) {
+        self.times = times;
+    }
+
+    /// Notes that a member which was out of reach is back, or that this node is.
+    pub(super) const fn note_return(&mut self) {
+        self.has_returned = true;
+    }
+
+    /// Whether each lookup has listed this node for one of its topics for long enough.
+    fn is_found(&self, topic: &str, now: Moment) -> bool {
+        let Service::Since(listed_at) = self.service else { return false };
+        let changes = [Some(listed_at), self.returned_at, self.new_topics.get(topic).copied()];
+        changes.into_iter().flatten().all(|at| now.since(at) >= FOUND_AFTER)
+    }
+}
+
+impl Catalogue {
+    /// Whether [`missed_channels`](Self::missed_channels) may have any.
+    pub fn has_missed_channels(&self) -> bool {
+        !self.creations.missed.is_empty()
+    }
+
+    /// The channels that this node has missed, sorted by topic. Each is listed until it is
+    /// [settled](crate::registrar::Registrar::settle_missed).
+    pub fn missed_channels(&self) -> Vec<MissedChannel> {
+        let missed = self.creations.missed.iter().map(|(name, created)| MissedChannel {
+            name: name.clone(),
+            created: *created,
+            created_here_at: self.own_creation_time(name),
+        });
+        missed.collect()
+    }
+
+    pub(crate) fn settle_missed(&mut self, channel: &MissedChannel) {
+        // Another time may have come meanwhile.
+        if self.creations.missed.get(&channel.name) == Some(&channel.created) {
+            self.creations.missed.remove(&channel.name);
+            self.creations.times.note_judged(&channel.name, channel.created);
+        }
+    }
+
+    /// The time of creation of a channel of this node, also from before its start.
+    pub(super) fn own_creation_time(&self, name: &Key) -> Option<i64> {
+        self.creations.times.own(name)
+    }
+
+    /// The earliest time of creation that any node has for a channel.
+    fn earliest_creation_time(&self, name: &Key) -> Option<i64> {
+        let node_states = self.owners(&name.topic).filter_map(|owner| self.node_state(owner));
+        let entries = node_states.flat_map(|node_state| node_state.registrations(name));
+        let times = entries.filter_map(|(_, entry)| entry.value.as_ref()?.time());
+        times.chain(self.creation_time_of_orphan(name)).min()
+    }
+
+    /// The value with which this node's nsqd registers a topic or channel.
+    pub(crate) fn own_registration(&self, key: &Key) -> Value {
+        if key.channel.is_empty() || !key.is_durable() {
+            return Value::REGISTERED;
+        }
+        // A time of its own would make the channel new to all nodes again.
+        let name = name_of(key);
+        let time = self.own_creation_time(&name).or_else(|| self.earliest_creation_time(&name));
+        Value::Registered { tombstoned_at_ns: time }
+    }
+
+    /// Gives a time of creation to a channel that a subscription is about to create here.
+    pub(crate) fn note_first_subscription(&mut self, name: &Key, now_ns: i64) {
+        if name.is_durable() {
+            let time = self.earliest_creation_time(name).unwrap_or(now_ns);
+            self.creations.times.note_subscription(name, time);
+        }
+    }
+
+    /// Notes that this node has deleted or emptied a channel. No earlier creation counts any more.
+    pub(crate) fn note_cleared(&mut self, key: &Key, now_ns: i64) {
+        if !key.channel.is_empty() && key.is_durable() {
+            let name = name_of(key);
+            self.creations.missed.remove(&name);
+            self.creations.times.note_cleared(&name, now_ns);
+        }
+    }
+
+    /// Notes that this node has created a topic. Unlike one from the disk, it must have all
+    /// channels of the cluster.
+    pub(crate) fn note_created_topic(&mut self, topic: &Key) {
+        if self.creations.joined_at.is_none() && topic.is_durable() {
+            self.creations.times.note_created_alone(&topic.topic);
+        }
+    }
+
+    /// Notes that this node's nsqd takes no more subscriptions, although lookups still list it.
+    pub(crate) const fn note_end_of_service(&mut self) {
+        self.creations.service = Service::Ended;
+    }
+
+    /// Notes that other nodes have taken this one for dead.
+    pub(crate) const fn note_renewal(&mut self) {
+        self.creations.note_return();
+    }
+
+    /// Notes that this node has met its cluster, or is the first node of it.
+    pub(crate) fn note_joined(&mut self, now: Moment) {
+        self.creations.joined_at.get_or_insert(now);
+    }
+
+    /// Whether that has happened.
+    pub(crate) const fn has_joined(&self) -> bool {
+        self.creations.joined_at.is_some()
+    }
+
+    /// Follows a write of this node's own state.
+    pub(super) fn note_own_registration(&mut self, key: &Key, now: Moment) {
+        let value = self.own.get(key);
+        if let Some(Value::Producer(record)) = value {
+            let serves = key.producer == ProducerId::NSQD && record.producer.stores_messages();
+            if serves && matches!(self.creations.service, Service::Starting) {
+                self.creations.service = Service::Since(now);
+            }
+        } else if key.is_durable() && !key.channel.is_empty() {
+            // The node may have a channel twice: at its nsqd, and as an heir.
+            let name = name_of(key);
+            let own = self.own.registrations(&name);
+            let time = own.filter_map(|(_, entry)| entry.value.as_ref()?.time()).min();
+            self.creations.times.set_own(&name, time);
+        } else if key.is_durable() && key.producer == ProducerId::NSQD && value.is_some() {
+            self.creations.new_topics.insert(key.topic.clone(), now);
+        }
+    }
+
+    /// Collects the new times among the changed `keys` of another node. Its state had the version
+    /// `before`.
+    pub(super) fn note_arrivals(&mut self, owner: NodeId, keys: &[Key], before: Option<u64>) {
+        let Some(remote) = self.remote_states.get(&owner) else { return };
+        let Creations { times, arrivals, .. } = &mut self.creations;
+        let is_in_first_state = before.is_none_or(|version| version == 0);
+        for key in keys.iter().filter(|key| !key.channel.is_empty() && key.is_durable()) {
+            let Some(value) = remote.node_state.get(key) else { continue };
+            let untimed = || times.was_created_alone(&key.topic).then_some(LONG_AGO);
+            let Some(created_at) = value.time().or_else(untimed) else { continue };
+            let name = name_of(key);
+            if times.is_new(&name, created_at) {
+                arrivals.push(Arrival { name, created_at, is_in_first_state });
+            }
+        }
+    }
+
+    /// Judges the times that have arrived.
+    pub(crate) fn review_arrivals(&mut self, now: ClusterTime) {
+        if std::mem::take(&mut self.creations.has_returned) {
+            self.creations.returned_at = Some(now.at);
+        }
+        for arrival in std::mem::take(&mut self.creations.arrivals) {
+            let time = TimeRange::at(arrival.created_at);
+            if let Some(missed) = self.creations.missed.get_mut(&arrival.name) {
+                *missed = missed.joined(time);
+            } else if self.is_missed(&arrival, now) {
+                self.creations.missed.insert(arrival.name, time);
+            } else {
+                self.creations.times.note_judged(&arrival.name, time);
+            }
+        }
+    }
+
+    fn is_missed(&self, arrival: &Arrival, now: ClusterTime) -> bool {
+        mutant!(IgnoresMissedChannels, return false);
+        let topic = &arrival.name.topic;
+        let is_listed = self.own.get(&Key::new(ProducerId::NSQD, topic, "")).is_some();
+        let is_late = now.wall_ns.saturating_sub(arrival.created_at) > LATE_AFTER_NS;
+        is_late
+            || arrival.is_in_first_state
+            || !is_listed
+            || !self.creations.is_found(topic, now.at)
+    }
+
+    /// The periodic work: forgets what is no longer needed.
+    pub(crate) fn collect_creations(&mut self, now: ClusterTime) {
+        let creations = &mut self.creations;
+        creations.new_topics.retain(|_, at| now.at.since(*at) < FOUND_AFTER);
+        if creations.joined_at.is_some_and(|at| now.at.since(at) >= FIRST_CONTACT_TAKES) {
+            creations.times.forget_created_alone();
+        }
+
+        // The first sweep waits too, because the node may not have loaded its topics yet.
+        if now.at.since(*creations.swept_at.get_or_insert(now.at)) < SWEEP_PERIOD {
+            return;
+        }
+        creations.swept_at = Some(now.at);
+        let mut creations = std::mem::take(creations);
+        creations.times.sweep(now.wall_ns, |name| self.knows_name(name));
+        // An nsqlookupd settles none of them.
+        creations.missed.retain(|name, _| self.knows_name(name));
+        self.creations = creations;
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,70 @@
+//! What a node's contact with its cluster means for consumers that are new: whether they may
+//! subscribe where this node cannot see it, and where they go if their topic does not exist yet.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_protocol::{Moment, is_valid_name, stable_hash};
+
+use super::{Cluster, ClusterTime};
+use crate::node_state::{NodeState, ProducerId};
+use crate::producer::Producer;
+
+impl Cluster {
+    /// Runs after each input that has a wall time.
+    pub(super) fn review_contact(&mut self, now: ClusterTime) {
+        // A node that remembers members is not the first one, even if none of them answers.
+        let is_alone = self.membership.active().is_empty() && !self.join.peers().is_empty();
+        if self.join.is_synced() && !is_alone {
+            self.catalogue.note_joined(now.at);
+        }
+        if self.membership.renewed_at() == Some(now.at) {
+            self.catalogue.note_renewal();
+        }
+        self.catalogue.review_arrivals(now);
+        self.catalogue.review_former_topics(now.wall_ns);
+    }
+
+    /// For how long a channel may have been created without this node's knowledge. With several
+    /// causes it is the shortest time. `None`: all members answer.
+    ///
+    /// A member that has left, or whose port refuses connections, takes no subscription.
+    pub fn silence(&self, now: Moment) -> Option<Duration> {
+        if self.membership.has_checks() || self.catalogue.has_missed_channels() {
+            return Some(Duration::ZERO);
+        }
+        let absent = self.membership.absences().down_times(now);
+        let silent = absent.filter(|(member, _)| !self.crashed.contains(member));
+        let alone = (!self.catalogue.has_joined()).then(|| now.since(self.catch_up.started()));
+        silent.map(|(_, time)| time).chain(alone).min()
+    }
+
+    /// The node at which a library should subscribe to a topic that no node has. Its subscription
+    /// creates topic and channel, so that the channel gets the first message of any node.
+    ///
+    /// It is `None` for a topic that may exist elsewhere, or that has been deleted. The caller must
+    /// also ask the cluster's settings about deletions.
+    pub fn node_for_unknown_topic(&mut self, now: Moment, topic: &str) -> Option<Arc<Producer>> {
+        mutant!(NamesNoNodeForUnknownTopic, return None);
+        let knows_topics = self.catalogue.has_joined() && !self.is_catching_up(now, Duration::MAX);
+        let was_deleted =
+            self.catalogue.has_known_topic(topic) && !mutant!(NamesNodeForDeletedTopic);
+        if !knows_topics || was_deleted || !is_valid_name(topic.as_bytes()) {
+            return None;
+        }
+        if let Some(own) = accepting_nsqd(self.catalogue.own()) {
+            return Some(Arc::clone(own));
+        }
+
+        let shown = self.catalogue.remote_states().filter(|(_, remote)| remote.is_shown());
+        let others = Vec::from_iter(shown.filter_map(|(_, it)| accepting_nsqd(&it.node_state)));
+        let place = stable_hash(topic.as_bytes()).checked_rem(others.len() as u64)?;
+        Some(Arc::clone(others[place as usize]))
+    }
+}
+
+/// The nsqd of a node, if it runs and is going to stay.
+fn accepting_nsqd(node_state: &NodeState) -> Option<&Arc<Producer>> {
+    let record = node_state.record(ProducerId::NSQD)?;
+    (record.producer.stores_messages() && !record.draining).then_some(&record.producer)
+}

@@ -1,0 +1,232 @@
+//! Gives a channel that comes late to this node the messages since its creation.
+//!
+//! It gets what the files still have, and the [hold](crate::Hold) keeps those. A channel that is
+//! new here begins at an earlier position. One that a subscription has created here meanwhile gets
+//! the messages of the gap as pending ones, so that its cursor does not move back.
+
+use std::io;
+use std::ops::{ControlFlow, Range};
+use std::time::Duration;
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{Disk, LogId, Position, ReplayMark};
+use tracing::warn;
+
+use super::cutoff::end_of_older;
+use crate::chapter::Role;
+use crate::clock::Now;
+use crate::cursor::ChannelCursor;
+use crate::in_flight::PendingMessage;
+use crate::topic::{Topic, Wakes};
+use crate::topic_log::{Age, DeferredPublish, TopicLog};
+use crate::{Coverage, Seek, Target};
+
+/// A late channel gets no older message. That limits what a wrong clock adds to it.
+pub const CATCH_UP_MAX: Duration = Duration::from_secs(3600);
+
+/// A channel that comes within this time is not late, and begins as any other. Clocks may differ by
+/// that much, and no channel is promised the messages of its first second.
+const PROMPT_NS: i64 = 1_000_000_000;
+
+/// Most messages of a gap that a channel gets. Each takes memory until it is finished.
+const GAP_MESSAGES_MAX: usize = 1 << 20;
+
+/// A durable channel that another node has created earlier.
+#[derive(Clone, Debug)]
+pub struct LateChannel {
+    name: ChannelName,
+    since: i64,
+    created_here_at: Option<i64>,
+}
+
+impl LateChannel {
+    /// A channel that must get the messages from the wall time `since` on.
+    pub const fn new(name: ChannelName, since: i64) -> Self {
+        Self { name, since, created_here_at: None }
+    }
+
+    /// The same with the time at which the topic has got the channel, if that is known. After a
+    /// restart, nothing else says where the channel began.
+    #[must_use]
+    pub fn created_here_at(self, created_here_at: Option<i64>) -> Self {
+        Self { created_here_at, ..self }
+    }
+}
+
+impl<D: Disk> Topic<D> {
+    /// Creates the missing ones of these channels together, and gives each its earlier messages.
+    /// Returns the new channels. Save the topic afterwards.
+    pub fn add_late_channels(
+        &mut self,
+        channels: &[LateChannel],
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Vec<ChannelName> {
+        let mut created = Vec::new();
+        if self.is_exiting {
+            return created;
+        }
+        for channel in channels {
+            let is_new = !self.has_channel(&channel.name);
+            if is_new {
+                self.insert_channel(&channel.name, now);
+                created.push(channel.name.clone());
+            }
+            if let Err(error) = self.catch_up(channel, is_new, now, wakes) {
+                warn!(
+                    topic = %self.name, channel = %channel.name, %error,
+                    "cannot read the messages that a new channel has missed"
+                );
+            }
+        }
+        // Only now, so that each of them gets the backlog.
+        if !created.is_empty() {
+            self.release_all(now, wakes);
+        }
+        created
+    }
+
+    fn catch_up(
+        &mut self,
+        channel: &LateChannel,
+        is_new: bool,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> io::Result<()> {
+        mutant!(LateChannelBeginsAtEnd, return Ok(()));
+        if now.wall.saturating_sub(channel.since) <= PROMPT_NS {
+            return Ok(());
+        }
+        let since = channel.since.max(now.wall.saturating_sub(CATCH_UP_MAX.as_nanos() as i64));
+
+        // An export that is under way was planned without these messages, and would drop them.
+        self.restart_export(now);
+        let from = self.first_released_since(LogId::OWN, since, now)?;
+        if is_new {
+            self.begin_earlier(&channel.name, from, wakes);
+            self.replay_chapters(&channel.name, since, now, wakes)
+        } else {
+            let until = self.end_of_gap(channel, now)?;
+            self.fill_gap(&channel.name, from..until, now, wakes)
+        }
+    }
+
+    /// The position of the first message in a log that was published at `since` or later, and that
+    /// no request has dropped. It is at most the high watermark.
+    fn first_released_since(&mut self, id: LogId, since: i64, now: Now) -> io::Result<Position> {
+        let retains = self.retains_in_chapters();
+        let Some(log) = self.logs.get_mut(id) else { return Ok(Position::default()) };
+        // A retention decides by itself where its logs begin.
+        if !retains {
+            log.records.reopen_released();
+        }
+        let steps = &self.settings.clock_steps;
+        let is_older = |stamp| steps.published(stamp, now) < since;
+        let first = end_of_older(&mut log.records, false, is_older)?;
+        // With a retention, chapters have the exported records too.
+        let start = if retains { log.replay_start() } else { log.records.start() };
+        Ok(first.max(start).max(log.emptied_until).min(log.high_watermark))
+    }
+
+    /// Lets a channel that has just been added begin at `from` in the own log.
+    fn begin_earlier(&mut self, name: &ChannelName, from: Position, wakes: &mut Wakes) {
+        let high_watermark = self.logs.own.high_watermark;
+        let Some(channel) = self.channels.get_mut(name).filter(|_| from < high_watermark) else {
+            return;
+        };
+        debug_assert_eq!(channel.unfinished(), 0, "a cursor begins early only in a new channel");
+
+        // A search for deferred publishes would read the whole range under the lock.
+        let mut cursor = ChannelCursor::new(Age::default(), from);
+        cursor.end = high_watermark;
+        cursor.deferred_from = high_watermark;
+        channel.add_released(LogId::OWN, cursor, wakes);
+        channel.set_began_at(from);
+    }
+
+    /// Gives a new channel the messages since `since` of the chapters that were written without it.
+    /// Only a replay can do that, because the replicas must hear of it.
+    fn replay_chapters(
+        &mut self,
+        name: &ChannelName,
+        since: i64,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> io::Result<()> {
+        let lacks_channel = |id: LogId, log: &TopicLog<D>| {
+            let Some(chapter) = log.chapter.as_ref().filter(|_| !id.is_compacted()) else {
+                return false;
+            };
+            // Nothing says how much of an earlier process's backlog was emptied.
+            let may_be_emptied = chapter.began_as_backlog && !chapter.is_of_this_process;
+            chapter.role != Role::Demoted && !chapter.is_listed(name) && !may_be_emptied
+        };
+        for id in self.logs.oldest_first(lacks_channel) {
+            let from = self.first_released_since(id, since, now)?;
+            let log = self.logs.get(id).filter(|log| from < log.high_watermark);
+            let Some(chapter) = log.and_then(|log| log.chapter.as_ref()) else { continue };
+            let mark = ReplayMark::new(name, now.wall);
+            let coverage = Coverage::Chapter(chapter.name);
+            let mut seek = Seek::recorded(Target::Time(since), false, mark, coverage);
+            seek.set_found(id, from);
+            self.seek(name, &seek, now, wakes);
+        }
+        Ok(())
+    }
+
+    /// The position in the own log from which a channel has got the messages.
+    fn end_of_gap(&mut self, late: &LateChannel, now: Now) -> io::Result<Position> {
+        let channel = &self.channels[&late.name];
+        let next = channel.cursors().get(LogId::OWN).map(|it| it.next).unwrap_or_default();
+        let first_unfinished = channel.floor(LogId::OWN, next);
+        let began_at = match (channel.began_at(), late.created_here_at) {
+            (Some(position), _) => position,
+            (None, Some(time)) if time.saturating_sub(late.since) > PROMPT_NS => {
+                self.first_released_since(LogId::OWN, time, now)?
+            }
+            (None, _) => Position::default(),
+        };
+        Ok(began_at.min(first_unfinished))
+    }
+
+    /// Makes the messages of a range of the own log pending in a channel that has not had them.
+    fn fill_gap(
+        &mut self,
+        name: &ChannelName,
+        gap: Range<Position>,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> io::Result<()> {
+        let Some(channel) = self.channels.get_mut(name).filter(|_| !gap.is_empty()) else {
+            return Ok(());
+        };
+        let mut ready = Vec::new();
+        let mut deferred = Vec::new();
+        self.logs.own.records.read(gap.start, gap.end.seq, &mut |record| {
+            match DeferredPublish::of(LogId::OWN, &record, now) {
+                Some(publish) => deferred.push(publish),
+                None => ready.push(PendingMessage::new(LogId::OWN, &record)),
+            }
+            if ready.len() + deferred.len() < GAP_MESSAGES_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        let left_out = (gap.end.seq - gap.start.seq).saturating_sub(GAP_MESSAGES_MAX as u64);
+        if left_out > 0 {
+            warn!(
+                topic = %self.name, channel = %name, messages = left_out,
+                "a channel has missed too many messages to get them all"
+            );
+        }
+
+        channel.receive_missed(ready, deferred, wakes);
+        channel.set_began_at(gap.start);
+        self.next_due = self.next_due.min(channel.next_due());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
