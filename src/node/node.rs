@@ -22,6 +22,7 @@ use crate::handles::Handles;
 use crate::history::History;
 use crate::http_publishers::HttpPublishers;
 use crate::lookup::LookupServer;
+use crate::lookup::unknown_topics::UnknownTopics;
 use crate::lookup::unreachable::Unreachable;
 use crate::peer_reports::PeerReports;
 use crate::registry::Registry;
@@ -159,6 +160,7 @@ impl Node {
         let cluster = self.registry.cluster().clone();
         LookupServer {
             unreachable: Unreachable::new(cluster.clone(), Some(Arc::clone(&self.peer_reports))),
+            unknown_topics: UnknownTopics::new(cluster.clone(), Some(Arc::clone(&self.registry))),
             cluster,
             handles: Arc::clone(&self.handles),
             startup: Arc::clone(self.registry.startup()),

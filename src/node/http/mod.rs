@@ -148,8 +148,8 @@ fn lookup_api(server: LookupServer, requires_tls: bool) -> Api {
         .open()
         .with_state(Arc::new(server.clone()));
     let metrics = metrics::of_cluster(server.cluster.clone());
-    let api =
-        super::lookup::api::api(Arc::new(server.cluster), Some(server.unreachable), requires_tls);
+    let additions = Some(server.additions());
+    let api = super::lookup::api::api(Arc::new(server.cluster), additions, requires_tls);
     let guard = server.http_auth.map(|auth| auth.guard(false));
     let api = api.merge(probes).merge(metrics).explained_by(PortReasons::new(None));
     api.behind(server.startup).guarded_by(guard)
@@ -166,7 +166,7 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
     let pages = grapevine_admin_server::of_node(cluster.clone(), &host);
     let guard = node.http_auth.as_ref().map(|auth| auth.guard(is_tls));
     let startup = Arc::clone(node.registry.startup());
-    let view = super::lookup::api::view(cluster, Some(node.lookup_server().unreachable));
+    let view = super::lookup::api::view(cluster, Some(node.lookup_server().additions()));
     let metrics = metrics::of_node(Arc::clone(&node));
     let reasons = PortReasons::new(Some(Arc::clone(&node.gateway)));
     let own = nsqd_routes().with_state(Arc::clone(&node)).merge(peek::api(Arc::clone(&node)));

@@ -1,8 +1,9 @@
 //! nsqlookupd's HTTP API over any [`LookupSource`].
 //!
 //! Source: nsqlookupd/http.go (nsq 3103474b). Three differences: answers are sorted, `*` is not a
-//! wild card, and there is no Go profiler under `/debug/pprof`. Three additions: answers carry an
-//! age, `/lookup` can wait for a change (see [`super::watch`]), and `/members` lists the cluster.
+//! wild card, and there is no Go profiler under `/debug/pprof`. Four additions: answers carry an
+//! age, `/lookup` can [wait for a change](super::watch), a consumer gets a node for a
+//! [topic that does not exist yet](super::unknown_topics), and `/members` lists the cluster.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ use grapevine_protocol::documents::{
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use http::StatusCode;
 
-use super::unreachable::Unreachable;
+use super::Additions;
+use super::unknown_topics::Caller;
 use super::watch::{Wait, aged};
 
 const TOO_MANY_NAMES: ApiError = ApiError::unavailable("TOO_MANY_NAMES");
@@ -30,15 +32,15 @@ type Source = State<Arc<dyn LookupSource>>;
 /// The whole API, as on nsqlookupd's own port.
 pub(crate) fn api(
     source: Arc<dyn LookupSource>,
-    unreachable: Option<Arc<Unreachable>>,
+    additions: Option<Additions>,
     requires_tls: bool,
 ) -> Api {
     let ping = async || plain(StatusCode::OK, "OK");
     // nsqlookupd logs each ping, but only a probe is answered without TLS.
     let routes = if requires_tls {
-        view_routes(unreachable).probe("/ping", ping)
+        view_routes(additions).probe("/ping", ping)
     } else {
-        view_routes(unreachable).get("/ping", ping)
+        view_routes(additions).get("/ping", ping)
     };
     routes
         .open()
@@ -53,12 +55,14 @@ pub(crate) fn api(
 }
 
 /// Only the routes that read, for a port whose other paths belong to nsqd.
-pub(crate) fn view(source: Arc<dyn LookupSource>, unreachable: Option<Arc<Unreachable>>) -> Api {
-    view_routes(unreachable).with_state(source)
+pub(crate) fn view(source: Arc<dyn LookupSource>, additions: Option<Additions>) -> Api {
+    view_routes(additions).with_state(source)
 }
 
-fn view_routes(unreachable: Option<Arc<Unreachable>>) -> Routes<Arc<dyn LookupSource>> {
-    let lookup = move |source, client, query| lookup(source, client, query, unreachable.clone());
+fn view_routes(additions: Option<Additions>) -> Routes<Arc<dyn LookupSource>> {
+    let lookup = move |source, client, caller, query| {
+        lookup(source, client, caller, query, additions.clone())
+    };
     Routes::default()
         .discovery("/lookup", lookup)
         .single_valued(SingleValued::Only(&["wait", "index"]))
@@ -73,13 +77,16 @@ fn view_routes(unreachable: Option<Arc<Unreachable>>) -> Routes<Arc<dyn LookupSo
 async fn lookup(
     State(source): Source,
     client: Presence,
+    caller: Caller,
     query: Query,
-    unreachable: Option<Arc<Unreachable>>,
+    additions: Option<Additions>,
 ) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
-    let answer = Wait::of(&query)?.answer(&*source, topic, &client).await;
+    let for_consumer = additions.as_ref().filter(|_| caller == Caller::Consumer);
+    let unknown_topics = for_consumer.map(|it| &*it.unknown_topics);
+    let answer = Wait::of(&query)?.answer(&*source, unknown_topics, topic, &client).await;
     let mut response = aged(&*source, answer);
-    match unreachable {
+    match additions.map(|it| it.unreachable) {
         Some(counter) if query.first("wait").is_some() => counter.add_to_watch(&mut response),
         Some(counter) => counter.add_to(&mut response),
         None => {}

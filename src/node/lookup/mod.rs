@@ -2,6 +2,7 @@
 
 pub(crate) mod api;
 pub(super) mod tcp;
+pub(crate) mod unknown_topics;
 pub(crate) mod unreachable;
 pub(super) mod watch;
 
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use grapevine_auth::http_auth::HttpAuth;
 
+use self::unknown_topics::UnknownTopics;
 use self::unreachable::Unreachable;
 use crate::cluster_link::ClusterLink;
 use crate::handles::Handles;
@@ -20,6 +22,7 @@ use crate::startup::Startup;
 pub(crate) struct LookupServer {
     pub(crate) cluster: ClusterLink,
     pub(crate) unreachable: Arc<Unreachable>,
+    pub(crate) unknown_topics: Arc<UnknownTopics>,
     pub(crate) handles: Arc<Handles>,
     /// Lookups wait until the start is over.
     pub(crate) startup: Arc<Startup>,
@@ -32,4 +35,20 @@ pub(crate) struct LookupServer {
     pub(crate) hostname: String,
     /// The HTTP port, as producers are told; 0 without one.
     pub(crate) http_port: u16,
+}
+
+/// What a member of a cluster adds to nsqlookupd's answers of `/lookup`.
+#[derive(Clone)]
+pub(crate) struct Additions {
+    unreachable: Arc<Unreachable>,
+    unknown_topics: Arc<UnknownTopics>,
+}
+
+impl LookupServer {
+    pub(crate) fn additions(&self) -> Additions {
+        Additions {
+            unreachable: Arc::clone(&self.unreachable),
+            unknown_topics: Arc::clone(&self.unknown_topics),
+        }
+    }
 }

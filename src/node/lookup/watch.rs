@@ -13,6 +13,8 @@ use http::header::HeaderName;
 use http::{HeaderValue, StatusCode};
 use tokio::time::Instant;
 
+use super::unknown_topics::UnknownTopics;
+
 /// Longest wait; longer ones are cut to it. Consul allows ten minutes. This limit is lower, because
 /// a client whose host died silently keeps its place until the end of the wait.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -52,7 +54,7 @@ impl Wait {
     }
 
     /// Answers for `topic` as soon as the index differs from the client's. Also answers when the
-    /// time is up or the client has gone.
+    /// time is up or the client has gone. `unknown_topics` answers in the place of a 404.
     ///
     /// # Errors
     ///
@@ -60,10 +62,11 @@ impl Wait {
     pub(crate) async fn answer(
         self,
         source: &dyn LookupSource,
+        unknown_topics: Option<&UnknownTopics>,
         topic: &str,
         client: &Presence,
     ) -> Outcome {
-        let mut answer = Answer::of(source, topic);
+        let mut answer = Answer::of(source, unknown_topics, topic).await;
         if self.time.is_zero() || self.index != Some(answer.index()) {
             return Ok(answer.into_response());
         }
@@ -71,7 +74,7 @@ impl Wait {
         let mut watch = source.watch(topic).ok_or(TOO_MANY)?;
         loop {
             // Read the answer after the watch began, so that no change is missed.
-            answer = Answer::of(source, topic);
+            answer = Answer::of(source, unknown_topics, topic).await;
             if self.index != Some(answer.index()) {
                 break;
             }
@@ -96,8 +99,14 @@ pub(crate) fn go_duration(text: &str) -> Option<Duration> {
 struct Answer(Option<LookupAnswer>);
 
 impl Answer {
-    fn of(source: &dyn LookupSource, topic: &str) -> Self {
-        Self(source.answer(topic))
+    async fn of(source: &dyn LookupSource, unknown: Option<&UnknownTopics>, topic: &str) -> Self {
+        match (source.answer(topic), unknown) {
+            // The topic may come between the two looks, and then counts as known.
+            (None, Some(unknown)) => {
+                Self(unknown.answer(topic).await.or_else(|| source.answer(topic)))
+            }
+            (answer, _) => Self(answer),
+        }
     }
 
     fn index(&self) -> u64 {

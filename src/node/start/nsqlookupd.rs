@@ -19,6 +19,7 @@ use crate::cluster_link::ClusterLink;
 use crate::handles::Handles;
 use crate::http;
 use crate::listener::Listener;
+use crate::lookup::unknown_topics::UnknownTopics;
 use crate::lookup::unreachable::Unreachable;
 use crate::lookup::{LookupServer, tcp};
 use crate::start::listeners::PortConflicts;
@@ -51,17 +52,12 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let hostname = gethostname::gethostname().to_string_lossy().into_owned();
     let gossip = membership(options).start(&mut conflicts).await?;
     conflicts.report(!options.gossip.seed_addresses.is_empty());
-    // Without ports, this record is in no lookup, but other members see it.
-    gossip.set_producer_info(Producer {
-        hostname: hostname.clone(),
-        broadcast_address: options.broadcast_address.clone(),
-        version: VERSION.to_owned(),
-        ..Producer::default()
-    });
+    gossip.set_producer_info(producer(options, &hostname));
     let http_port = http.as_ref().and_then(Listener::port);
     let cluster = ClusterLink::new(gossip.clone());
     let server = LookupServer {
         unreachable: Unreachable::new(cluster.clone(), None),
+        unknown_topics: UnknownTopics::new(cluster.clone(), None),
         cluster,
         handles: Handles::of_process(Arc::default()),
         startup: Arc::new(Startup::default()),
@@ -107,6 +103,16 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     }
     info!("stopped");
     Ok(())
+}
+
+/// Without ports, this record is in no lookup, but other members see it.
+fn producer(options: &LookupdOptions, hostname: &str) -> Producer {
+    Producer {
+        hostname: hostname.to_owned(),
+        broadcast_address: options.broadcast_address.clone(),
+        version: VERSION.to_owned(),
+        ..Producer::default()
+    }
 }
 
 /// An nsqlookupd is a member without a data path and without topics.

@@ -100,7 +100,7 @@ impl Consumer {
         let lookups: Result<Vec<_>, _> = subscription
             .lookups
             .iter()
-            .map(|address| Lookup::new(address, &subscription.options))
+            .map(|address| Lookup::new(address, &subscription.options).map(Lookup::of_consumer))
             .collect();
         let (stop, is_stopping) = watch::channel(false);
         let flow = Flow::new(&subscription.options);

@@ -105,6 +105,11 @@ impl Lookup {
         })
     }
 
+    /// For a consumer, which gets a node also for a topic that does not exist yet.
+    pub(crate) fn of_consumer(self) -> Self {
+        Self { http: self.http.of_consumer(), long_polls: self.long_polls.of_consumer(), ..self }
+    }
+
     /// Scheme, host and port.
     pub fn base(&self) -> &str {
         &self.base

@@ -38,6 +38,10 @@ use crate::url::{REDIRECTIONS_MAX, resolve};
 /// asks for the answer `TLS_REQUIRED` also at a port that serves other clients without TLS.
 pub const TLS_HEADER: &str = "x-nsq-tls";
 
+/// The header of a lookup that no subscription follows. Without it, a node of Grapevine takes the
+/// caller for a consumer, and names a node for a topic that does not exist.
+pub const ONLY_LOOKS_HEADER: &str = "x-nsq-only-looks";
+
 /// The `Accept` header of NSQ's programs: version 1 of answers, without an envelope.
 ///
 /// Source: `http_api.Client.GETV1`, internal/http_api/api_request.go (nsq 3103474b).
@@ -93,6 +97,8 @@ pub struct HttpClient {
     follows_redirections: bool,
     /// Whether all methods use the kept connections.
     keeps_for_all: bool,
+    /// Whether subscriptions follow its lookups.
+    is_of_consumer: bool,
 }
 
 /// Which requests a client sends only with TLS.
@@ -143,6 +149,7 @@ impl HttpClient {
             sends_probes: true,
             follows_redirections: true,
             keeps_for_all: false,
+            is_of_consumer: false,
         }
     }
 
@@ -206,6 +213,12 @@ impl HttpClient {
     #[must_use]
     pub fn without_probes(self) -> Self {
         Self { sends_probes: false, ..self }
+    }
+
+    /// For the lookups of a consumer, which have no [`ONLY_LOOKS_HEADER`].
+    #[must_use]
+    pub fn of_consumer(self) -> Self {
+        Self { is_of_consumer: true, ..self }
     }
 
     /// Adds a secret for servers that ask for one.
@@ -393,6 +406,9 @@ impl HttpClient {
         if method != Method::GET && !self.keeps_for_all || !pool.keeps_connections() {
             pool = pool.keeping(0);
             request = request.header(CONNECTION, "close");
+        }
+        if !self.is_of_consumer && uri.path().ends_with("/lookup") {
+            request = request.header(ONLY_LOOKS_HEADER, "true");
         }
         if method == Method::POST {
             request = request.header(CONTENT_TYPE, "application/json");

@@ -13,4 +13,5 @@ mod older_members;
 pub(crate) mod partition;
 mod pauses;
 mod stock;
+mod unknown_topics;
 mod watch;
