@@ -9,7 +9,7 @@ name: nsq
 
 services:
   nsqd:
-    image: &image ${GRAPEVINE_IMAGE:-grapevine:0.6.0}
+    image: &image ${GRAPEVINE_IMAGE:-grapevine:0.7.0}
     command: /nsqd -data-path=/data
     hostname: nsqd
     networks:

@@ -29,7 +29,7 @@ fn full_server() -> ServerSettings {
 fn the_answer_has_nsqds_keys_in_nsqds_order() {
     let (negotiated, _) = run(r#"{"feature_negotiation":true}"#).expect("valid");
     let want = concat!(
-        r#"{"max_rdy_count":2500,"version":"1.3.0+grapevine.0.6.0","max_msg_timeout":900000,"#,
+        r#"{"max_rdy_count":2500,"version":"1.3.0+grapevine.0.7.0","max_msg_timeout":900000,"#,
         r#""msg_timeout":60000,"tls_v1":false,"deflate":false,"deflate_level":6,"#,
         r#""max_deflate_level":6,"snappy":false,"sample_rate":0,"auth_required":false,"#,
         r#""output_buffer_size":16384,"output_buffer_timeout":250,"topology_region":"","#,
