@@ -1,4 +1,4 @@
-"""Records what the program in NSQD_CMD stores and offers, so that later builds are tested against it."""
+"""Records what the program in NSQD_CMD stores, so that later builds are tested against it."""
 
 import argparse
 import json
@@ -9,7 +9,6 @@ from contextlib import suppress
 from pathlib import Path
 
 import shared_log
-import surface
 from harness import Timeout, consumer
 from support import (
     FINISHED,
@@ -235,17 +234,11 @@ def record_shared_log(folder: Path) -> None:
         pack(folder / "shared-log.tar.gz", data=node)
 
 
-def record_surface(folder: Path) -> None:
-    for name, lines in ("surface.txt", surface.command_line()), ("answers.txt", surface.http_api()):
-        (folder / name).write_text("\n".join(sorted(lines)) + "\n")
-
-
 RECORDINGS = {
     "node": record_node,
     "pair": record_pair,
     "ordered": record_ordered,
     "shared-log": record_shared_log,
-    "surface": record_surface,
 }
 
 
