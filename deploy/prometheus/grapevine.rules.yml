@@ -340,7 +340,7 @@ groups:
             Give all nodes the same value, and restart them one at a time.
 
       - alert: GrapevineNeedsAttention
-        expr: grapevine_troubles{kind=~"held_back|older_policies|other"}
+        expr: grapevine_troubles{kind=~"held_back|other"}
         for: 10m
         labels:
           severity: warning

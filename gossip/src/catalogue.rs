@@ -198,17 +198,13 @@ impl Catalogue {
         if !key.is_valid() || self.own.get(key) == value.as_ref() {
             return false;
         }
-        let quota = Quota::of(key.producer);
-        let is_new = value.is_some() && self.own.get(key).is_none();
-        let is_refused = is_new && self.must_stay_small(quota);
-        let is_written = !is_refused
-            && self.changing(
-                self.me,
-                |catalogue| Affected::by_writes(&catalogue.own, std::iter::once(key)),
-                |catalogue| catalogue.own.write(key.clone(), value),
-            );
+        let is_written = self.changing(
+            self.me,
+            |catalogue| Affected::by_writes(&catalogue.own, std::iter::once(key)),
+            |catalogue| catalogue.own.write(key.clone(), value),
+        );
         if !is_written {
-            self.note_refusal(quota);
+            self.note_refusal(Quota::of(key.producer));
         }
         is_written
     }

@@ -86,7 +86,7 @@ impl OwnedDelta {
 /// The `forget_after` of a member.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
 pub enum ForgetAfter {
-    /// The sender has not heard it. Release 0.5.0 announces nothing.
+    /// The sender has not heard it.
     Unknown,
     /// The member has no such setting, like an nsqlookupd. Each node uses its own.
     Unset,

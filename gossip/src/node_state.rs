@@ -111,12 +111,6 @@ impl NodeState {
         self.is_within_quota(quota, Totals::of_registrations(count))
     }
 
-    /// Whether a member of release 0.5.0 would take this node state, with `count` more
-    /// registrations.
-    pub fn is_small(&self, count: usize) -> bool {
-        (self.entries.totals() + Totals::of_registrations(count)).is_within(Totals::SMALL_STATE)
-    }
-
     fn is_within_quota(&self, quota: Quota, needed: Totals) -> bool {
         (self.entries.used(quota) + needed).is_within(quota.limit())
     }

@@ -38,8 +38,6 @@ impl PublishFailure {
             "exiting" | "-max-disk-bytes is full" => Self::Unavailable,
             reason if reason.starts_with("draining") => Self::Unavailable,
             reason if reason.ends_with(" is full") => Self::Refused,
-            // This, and `NODES_NEED_UPGRADE` over HTTP, comes only from release 0.2.0.
-            "keys and ids need all nodes to be upgraded" => Self::Refused,
             _ => Self::Unclear,
         }
     }
@@ -53,7 +51,7 @@ impl PublishFailure {
             (503, "NOT_ENOUGH_REPLICAS" | "MAY_BE_STORED" | "NODE_UNREACHABLE") => Self::Unclear,
             (503, "HOME_UNAVAILABLE") => Self::Refused,
             (503, _) if has_retry_after => Self::Unavailable,
-            (503, "QUEUE_FULL" | "NODES_NEED_UPGRADE") => Self::Refused,
+            (503, "QUEUE_FULL") => Self::Refused,
             _ => Self::Unclear,
         }
     }

@@ -20,7 +20,6 @@ use grapevine_tools::command_line::{self, Started};
 use parking_lot::Mutex;
 
 mod file;
-mod format;
 mod replica;
 mod small_files;
 
@@ -39,9 +38,6 @@ pub(super) struct CheckFlags {
     /// remove damaged records and rewrite damaged journals; back up the data path first
     #[arg(long)]
     repair: bool,
-    /// write the data path in format 1, for builds that do not know the journal
-    #[arg(long, value_name = "int")]
-    write_format: Option<String>,
 }
 
 /// Checks a data path whose node is stopped. Exit code 1 if something is damaged or unreadable.
@@ -53,11 +49,8 @@ pub(super) fn main(flags: CheckFlags, words: &[String]) -> Started {
     grapevine_config::values::local_path(path)?;
     let file = std::path::Path::new(path);
     let is_file = file.is_file() || !file.exists() && file.extension() == Some("toml".as_ref());
-    if is_file && !flags.repair && flags.write_format.is_none() {
+    if is_file && !flags.repair {
         return Ok(file::check(path));
-    }
-    if flags.write_format.as_ref().is_some_and(|format| format != "1") {
-        return Err("-write-format accepts only 1; a node writes format 2 itself".to_owned());
     }
     logging::install("", Arc::default());
     let found = match check(&flags, path) {
@@ -80,9 +73,6 @@ struct Found {
 fn summary(flags: &CheckFlags, found: Found) -> String {
     let own = match found.own {
         0 if found.replicas > 0 => String::new(),
-        0 if flags.write_format.is_some() => {
-            "The data path has format 1. This build converts it at its next startup.\n".to_owned()
-        }
         0 => "Nothing is damaged.\n".to_owned(),
         count if flags.repair => {
             format!("{count} found and repaired; lost messages cannot be restored.\n")
@@ -111,8 +101,7 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     data_path.check_format().map_err(failed)?;
     let redo = data_path.read_shared_log().map_err(failed)?;
     let is_log_damaged = redo.is_damaged();
-    // Builds of format 1 would not read the shared log.
-    if flags.repair || flags.write_format.is_some() && !redo.paths().is_empty() {
+    if flags.repair {
         recover_shared_log(&data_path).and_then(|()| data_path.mark_format()).map_err(failed)?;
     } else {
         data_path.preview_redo(redo);
@@ -149,11 +138,6 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     }
     let contents = Contents::of(&data_path).map_err(failed)?;
     terminal::out(&format!("The data path has {contents}.\n"));
-    if flags.write_format.is_some() && found == Found::default() {
-        format::write_format_1(&data_path)?;
-    } else if flags.write_format.is_some() {
-        terminal::out("The format is not changed until the check finds no damage.\n");
-    }
     Ok(found)
 }
 
@@ -323,7 +307,7 @@ mod tests {
             .rewrite(&Frame { topic, ..Frame::default() }, false)
             .unwrap();
         drop((log, files));
-        let flags = |repair| CheckFlags { repair, write_format: None };
+        let flags = |repair| CheckFlags { repair };
         let path = folder.path().to_str().unwrap();
         let own = |own| Found { own, replicas: 0 };
         assert_eq!(check(&flags(false), path), Ok(own(0)));

@@ -83,8 +83,6 @@ pub struct Registry {
     is_exiting: AtomicBool,
     is_draining: AtomicBool,
     data_path: DataPath,
-    /// The format that the data path is known to be marked with.
-    marked_format: Lock<Option<u32>>,
     options: RegistryOptions,
     settings: Arc<Settings>,
     cache: Arc<CacheBudget>,
@@ -131,7 +129,6 @@ impl Registry {
             numbers: AtomicU64::new(1),
             is_exiting: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
-            marked_format: Lock::new(None),
             reserve: Reserve::open(data_path.dir()),
             startup: Arc::default(),
             data_path,

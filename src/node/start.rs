@@ -208,9 +208,11 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
         loading.recover_shared_log().map_err(StartError::Load)?;
         backup::clean_up(loading);
         import::import_data_path(loading.data_path(), loading.ids(), &limits, loading.startup())?;
-        loading.open_shared_log();
-        // On a full disk the node starts all the same. The first journal tries again.
-        drop(loading.mark_format());
+        match loading.data_path().mark_format() {
+            Ok(()) => loading.open_shared_log(),
+            // The node starts all the same, because only consumers can empty a full disk.
+            Err(error) => warn!(%error, "cannot write the format; each file is synced by itself"),
+        }
 
         if loading.executor().load_settings(node.addresses()).map_err(StartError::Load)? {
             loading.activate_replication(); // its streams bring what is lost

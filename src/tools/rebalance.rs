@@ -98,19 +98,13 @@ async fn make(
     loop {
         match servers.post_for::<MoveDocument>(step.from(), &path).await {
             Ok(_) => accepted_at = Instant::now(),
-            Err(error) if error.status == Some(404) => return Err(too_old(step.from())),
             Err(_) if accepted_at.elapsed() < REFUSAL_TIME_MAX => {}
             Err(error) => return Err(in_one_line(&[error])),
         }
         sleep(POLL_PERIOD).await;
         match servers.post_for::<MoveDocument>(step.to(), &path).await {
             Ok(answer) if answer.moved => return Ok(()),
-            Err(error) if error.status == Some(404) => return Err(too_old(step.to())),
             Ok(_) | Err(_) => progress.report(what),
         }
     }
-}
-
-fn too_old(node: &str) -> String {
-    format!("{} runs an older release; finish the upgrade first", plain(node))
 }

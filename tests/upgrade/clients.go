@@ -34,9 +34,13 @@ func stopAll(producers []*nsq.Producer) {
 	}
 }
 
-// A node that stops says "exiting" before it closes the connection, as nsqd does. That is no refusal.
+// A node that stops says "exiting" before it closes the connection, as nsqd does. That is no refusal, and
+// neither is the answer of a node that drains.
 func isRefusal(err error) bool {
-	return errors.As(err, &nsq.ErrProtocol{}) && !strings.HasSuffix(err.Error(), " failed exiting")
+	if !errors.As(err, &nsq.ErrProtocol{}) {
+		return false
+	}
+	return !strings.HasSuffix(err.Error(), " failed exiting") && !strings.Contains(err.Error(), " failed draining")
 }
 
 // The log of go-nsq, which is the only place where a consumer tells of an error frame.

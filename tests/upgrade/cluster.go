@@ -45,7 +45,7 @@ func newCluster(program string, it setup) (nodes cluster) {
 			"-https-address=" + host + ":4152",
 			"-gateway-tcp-address=" + host + ":4155", "-gateway-http-address=" + host + ":4156",
 			fmt.Sprint("-node-id=", number), fmt.Sprint("-replicas=", it.replicas),
-			// So that each program reads several files of the other.
+			// So that the present program reads several files of the last one.
 			"-max-bytes-per-file=65536",
 		}, common...)})
 	}
@@ -69,6 +69,28 @@ func (n *node) start(program string) {
 	n.process.Stdout, n.process.Stderr = log, log
 	must(n.process.Start())
 	eventually(func() error { return n.request("GET", httpPort, "/health/ready", nil) })
+}
+
+// Starts the node as a new member, without its data.
+func (n *node) startEmpty(program string) {
+	must(os.Rename(n.data, n.data+".drained"))
+	must(os.Mkdir(n.data, 0o700))
+	n.start(program)
+}
+
+// Waits until the other nodes have all messages of this one.
+func (n *node) drain() {
+	n.post("/drain")
+	eventually(func() error {
+		var progress map[string]any
+		if err := n.request("GET", httpPort, "/drain", &progress); err != nil {
+			return err
+		}
+		if progress["drained"] != true {
+			return fmt.Errorf("%s is not drained: %v", n.host, progress)
+		}
+		return nil
+	})
 }
 
 // Stops the node as systemd does.

@@ -15,7 +15,7 @@ const (
 	topic = "orders"
 	// This channel has consumers all the time.
 	working = "working"
-	// This one gets its consumer at the end, so all its messages go through both changes of the format.
+	// This one gets its consumer at the end, so all its messages go through both changes of the program.
 	waiting = "waiting"
 	// Of deferred messages: longer than a restart.
 	delay = 2 * time.Second

@@ -135,10 +135,9 @@ impl Kind {
                  afterwards."
             }
             Self::OlderBuild => {
-                "Bring all nodes to 0.5.0 first, one release at a time, or stop all nodes before \
+                "Bring all nodes to 0.6.0 first, one release at a time, or stop all nodes before \
                  you upgrade them."
             }
-            Self::OlderPolicies => "Upgrade those nodes, or remove the new settings.",
             Self::Draining => {
                 "Stop the node when `grapevine drain -wait NODE` returns. To keep the node, run \
                  `grapevine drain -undo NODE`."

@@ -106,7 +106,7 @@ fn incomplete(topic: &str, missing: Vec<String>) -> Trouble {
 
 fn older_builds(nodes: Vec<String>) -> Trouble {
     let text = format!(
-        "{}: The build is older than 0.5.0, so newer nodes refuse to work with it.",
+        "{}: The build is older than 0.6.0, so newer nodes refuse to work with it.",
         listed(&nodes, NODES_MAX)
     );
     Trouble::of_nodes(Kind::OlderBuild, nodes, text)

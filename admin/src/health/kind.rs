@@ -75,7 +75,6 @@ kinds! {
     Alone "alone" Warning "alone";
     HomeIncomplete "home_incomplete" Warning "a node is missing";
     OlderBuild "older_build" Warning "older build";
-    OlderPolicies "older_policies" Warning "cannot read the policies";
     Overflow "overflow" Warning "dropping messages";
     Expiring "expiring" Warning "messages are expiring";
     AttemptsFail "attempts_fail" Warning "attempts fail";

@@ -62,7 +62,7 @@ pub struct Report {
     pub home_of: Vec<String>,
     /// Some of its topics whose home waits for a node, or has gone on without one.
     pub homes: Vec<HomeState>,
-    /// The names of the members that are older than release 0.5.0.
+    /// The names of the members that are older than release 0.6.0.
     pub older_builds: Vec<String>,
     /// Whether members are down, and running nodes deliver all messages of its replicas.
     pub has_failed_over: bool,

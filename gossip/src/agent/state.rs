@@ -4,7 +4,6 @@ use std::io;
 use std::net::SocketAddr;
 
 use grapevine_net::task;
-use grapevine_storage::EPOCH_MARK;
 use grapevine_storage::{DataDisk, SharedText, SmallFile, SmallFiles};
 
 use super::StartError;
@@ -53,8 +52,7 @@ impl StateDir {
     /// its disk.
     pub(super) fn next_epoch(&self, wall_ms: u64, random: u64) -> Result<u64, StartError> {
         let Some(files) = &self.files else { return Ok(next_epoch(None, wall_ms, random)) };
-        // Only the last epoch tells whether an older build has written the other files.
-        files.repair().map_err(StartError::State)?;
+        files.repair();
         let stored = read(files, SmallFile::GossipEpoch).map_err(StartError::State)?;
         let last = stored.as_ref().and_then(|text| text.trim().parse().ok());
         if let Some(text) = &stored
@@ -171,7 +169,7 @@ fn check_size(files: &SmallFiles<DataDisk>, file: SmallFile) -> io::Result<()> {
 }
 
 fn epoch_text(epoch: u64) -> String {
-    format!("{EPOCH_MARK}{epoch}\n")
+    format!("{epoch}\n")
 }
 
 /// The beginning of a file's content, for the log.

@@ -10,9 +10,6 @@ use crate::node_state::{NODE_STATE_TOPICS_MAX, Quota, REGISTRATIONS_MAX};
 /// Most sentences about single members. A firewall between two sites concerns many alike.
 const PATH_TROUBLES_MAX: usize = 5;
 
-const TOO_LARGE_FOR_MEMBER: &str = "The node has more registrations than members of release 0.5.0 \
-    take, so /lookup leaves some out. Upgrade those members.";
-
 impl Handle {
     /// What keeps this node from joining other members, one sentence each.
     pub fn troubles(&self) -> Vec<String> {
@@ -33,10 +30,6 @@ impl Handle {
         let mut quotas = BTreeSet::from_iter(catalogue.exhausted_quotas());
         if cluster.refused_nsqds() > 0 {
             quotas.insert(Quota::Registered);
-        }
-        let has_refused = !quotas.is_empty();
-        if catalogue.is_too_large_for_member(usize::from(has_refused)) {
-            return vec![TOO_LARGE_FOR_MEMBER.to_owned()];
         }
         let mut sentences = Vec::from_iter(quotas.into_iter().map(quota_sentence));
         for record in catalogue.full_nsqlookupds() {

@@ -6,13 +6,10 @@ use super::Catalogue;
 use crate::node_state::{ProducerId, Quota};
 use crate::producer::ProducerRecord;
 
-/// The one release that is accepted as a member, and takes only small node states.
-const RELEASE_WITH_SMALL_STATES: &str = "1.3.0+grapevine.0.5.0";
-
 impl Catalogue {
     /// Whether `quota` can take `count` more registrations, however long their names are.
     pub fn has_capacity_for(&self, quota: Quota, count: usize) -> bool {
-        self.own.has_capacity_for(quota, count) && !self.is_held_to_small_state(quota, count)
+        self.own.has_capacity_for(quota, count)
     }
 
     /// The quotas that have refused a key, and are still used up.
@@ -36,32 +33,6 @@ impl Catalogue {
             }
         }
         full
-    }
-
-    /// Whether a member runs release 0.5.0, and would refuse this node's state with `count` more
-    /// registrations.
-    pub fn is_too_large_for_member(&self, count: usize) -> bool {
-        if self.own.is_small(count) {
-            return false;
-        }
-        let running = self.remote_states.keys().filter_map(|it| self.running_node_state(*it));
-        let mut records = running.filter_map(|node_state| node_state.record(ProducerId::NSQD));
-        records.any(|record| record.producer.version == RELEASE_WITH_SMALL_STATES)
-    }
-
-    /// Whether a new key must be refused for the sake of an older member. Deletions are forgotten
-    /// early if that frees capacity.
-    pub(super) fn must_stay_small(&mut self, quota: Quota) -> bool {
-        if self.is_too_large_for_member(1) {
-            self.own.forget_deletions(self.own.ver);
-            self.touch(self.me);
-        }
-        self.is_held_to_small_state(quota, 1)
-    }
-
-    fn is_held_to_small_state(&self, quota: Quota, count: usize) -> bool {
-        // This node's own topics must reach at least the members that can take them.
-        quota != Quota::Own && self.is_too_large_for_member(count)
     }
 
     /// Notes that a new key was refused, and logs the first one.

@@ -1,6 +1,6 @@
 //! Finds out the `forget_after` of each member, and which members died before this node joined.
 //!
-//! Release 0.5.0 relays node states, and could not decode a new field in them. So a node asks for
+//! Release 0.6.0 relays node states, and could not decode a new field in them. So a node asks for
 //! what it lacks, and only members whose record has [`ANNOUNCEMENTS_VERSION`]. Any such member
 //! answers for the others too. Nothing is sent while nothing is missing.
 

@@ -1,4 +1,4 @@
-//! Refuses nodes that are older than release 0.5.0.
+//! Refuses nodes that are older than release 0.6.0.
 //!
 //! Such a node takes part in a join, even if it has an older wire version, because a join has a
 //! [lower version](crate::envelope::JOIN_VERSION). So this node gets its record. From then on all
@@ -13,8 +13,8 @@ use crate::node_state::{NodeState, ProducerId};
 use crate::producer::ProducerRecord;
 
 /// The major and minor number of the oldest release that may be a member. The wire version does not
-/// tell, because 0.2.0 to 0.4.0 have the present one.
-const OLDEST_RELEASE: (u64, u64) = (0, 5);
+/// tell, because 0.2.0 to 0.5.0 write the present one.
+const OLDEST_RELEASE: (u64, u64) = (0, 6);
 
 impl Cluster {
     /// Acts as a node of an earlier release, for tests. It announces and opens versions up to
@@ -59,7 +59,7 @@ impl Cluster {
             {
                 tracing::warn!(
                     %node, name = %record.producer.node(), version = %record.producer.version,
-                    "a node is too old for this one, and is refused; bring all nodes to 0.5.0 \
+                    "a node is too old for this one, and is refused; bring all nodes to 0.6.0 \
                      first, one release at a time, or stop all nodes before you upgrade them"
                 );
             }
@@ -103,10 +103,10 @@ mod tests {
     #[test]
     fn releases_are_compared_by_their_numbers() {
         let is_refused = |release| is_refused_release(&format!("1.3.0+grapevine.{release}"));
-        for release in ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.4.17"] {
+        for release in ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.5.17"] {
             assert!(is_refused(release), "{release}");
         }
-        for release in ["0.5.0", "0.5.1", "0.7.0-rc.1", "0.10.0", "1.0.0", "1.4.0", "next"] {
+        for release in ["0.6.0", "0.6.1", "0.7.0-rc.1", "0.10.0", "1.0.0", "1.4.0", "next"] {
             assert!(!is_refused(release), "{release}");
         }
         assert!(!is_refused_release(VERSION));

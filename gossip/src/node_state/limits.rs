@@ -45,7 +45,7 @@ impl Quota {
     /// The limit of its live keys.
     pub(super) const fn limit(self) -> Totals {
         match self {
-            Self::Own | Self::Names => Totals::SMALL_STATE,
+            Self::Own | Self::Names => Totals::new(1 << 19, NODE_STATE_TOPICS_MAX, 15 * MIB / 2),
             // 300,000 registrations fit even if all names have 64 characters.
             Self::Registered => Totals::new(REGISTRATIONS_MAX, REGISTRATIONS_MAX, 40 * MIB),
         }
@@ -69,9 +69,6 @@ impl Totals {
     /// The owner adds keys up to this size. The rest is for changes that need no new key.
     pub(super) const STATE: Self =
         Self::new(NODE_STATE_KEYS_MAX, NODE_STATE_KEYS_MAX, NODE_STATE_BYTES_MAX - MIB);
-
-    /// The same for a node state that members of release 0.5.0 must take.
-    pub(super) const SMALL_STATE: Self = Self::new(1 << 19, NODE_STATE_TOPICS_MAX, 15 * MIB / 2);
 
     const fn new(keys: usize, topics: usize, bytes: usize) -> Self {
         Self { keys: keys as u32, topics: topics as u32, bytes: bytes as u32 }

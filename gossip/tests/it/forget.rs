@@ -10,7 +10,7 @@ use crate::net::{Net, addr};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Starts node `number`. Without a `forget_after`, it acts as release 0.5.0.
+/// Starts node `number`. Without a `forget_after`, it announces none.
 fn start(net: &mut Net, number: u16, seed: u16, forget_after: Option<u32>) -> usize {
     let index = net.start(number.into(), 5, addr(number), &[addr(seed)]);
     let now = net.time();

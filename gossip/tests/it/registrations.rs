@@ -100,25 +100,6 @@ fn long_run_beyond_the_limit_nsqds_are_refused_and_the_nodes_own_topics_are_not(
 }
 
 #[test]
-fn a_node_takes_no_more_registrations_than_a_member_of_the_last_release_does() {
-    let mut net = Net::default();
-    start(&mut net, VERSION);
-    let older = start(&mut net, "1.3.0+grapevine.0.5.0");
-    net.run(SECOND);
-    let (id, topics) = write(&mut net, 0, |own| fill(own, 0));
-    assert_eq!(topics, 65_535);
-    assert_eq!(net.nodes[0].cluster.refused_nsqds(), 1);
-    assert!(!write(&mut net, 0, |own| own.should_register_again(id)));
-
-    write(&mut net, older, |own| own.set_producer_info(nsqd(9, VERSION)));
-    net.run(SECOND);
-    assert!(write(&mut net, 0, |own| own.should_register_again(id)));
-    assert!(write(&mut net, 0, |own| own.try_register(id, "more", None)));
-    write(&mut net, 0, |own| own.producer_gone(id));
-    assert_eq!(net.nodes[0].cluster.refused_nsqds(), 0);
-}
-
-#[test]
 fn what_a_lookup_port_has_deleted_is_announced_again_unless_the_nsqd_has_deleted_it_too() {
     let mut net = Net::default();
     for _ in 0..3 {

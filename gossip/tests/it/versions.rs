@@ -93,8 +93,8 @@ fn an_older_node_that_calls_is_named_and_stays_out_until_it_is_upgraded() {
         Release::Older(2),
         Release::Older(3),
         Release::Named("1.3.0+grapevine.0.2.0"),
-        Release::Named("1.3.0+grapevine.0.3.0"),
         Release::Named("1.3.0+grapevine.0.4.0"),
+        Release::Named("1.3.0+grapevine.0.5.0"),
     ];
     let cases = releases.into_iter().flat_map(|release| Nodes::both().map(|it| (it, release)));
     for (mut nodes, release) in cases {
@@ -107,7 +107,7 @@ fn an_older_node_that_calls_is_named_and_stays_out_until_it_is_upgraded() {
         assert_eq!(nodes.arrivals_at(new), arrivals, "it does not come and go");
 
         nodes.net.kill(old);
-        nodes.start(2, Release::Named("1.3.0+grapevine.0.5.0"), &[1]);
+        nodes.start(2, Release::Named("1.3.0+grapevine.0.6.0"), &[1]);
         assert_eq!(nodes.refused_by(new), []);
         assert_eq!(nodes.net.members(new), [1, 2].map(addr));
     }

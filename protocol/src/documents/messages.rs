@@ -16,7 +16,7 @@ pub struct MessagesDocument {
 pub struct SearchDocument {
     /// The messages found so far.
     pub messages: Vec<MessageView>,
-    /// Whether the node has found enough, or looked at all messages. Release 0.3.0 never says so.
+    /// Whether the node has found enough, or looked at all messages.
     pub complete: bool,
     /// The number of messages that the node has looked at.
     pub searched: u64,
@@ -117,7 +117,7 @@ pub struct LettersPage {
     pub channels: Vec<String>,
     /// Number of letters that match the request, on all pages.
     pub count: u64,
-    /// Whether the node has followed `order=newest`. Release 0.3.0 ignores it.
+    /// Whether the node has followed `order=newest`.
     pub newest_first: bool,
     /// Number of matching letters that the parameter `before` has left out.
     pub newer: u64,

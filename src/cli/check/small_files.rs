@@ -32,7 +32,7 @@ pub(super) fn check(data_path: &DataPath, repairs: bool) -> io::Result<Found> {
         found.own += 1;
     }
     if repairs {
-        files.repair()?;
+        files.repair();
     }
     Ok(found)
 }

@@ -290,7 +290,7 @@ impl ChannelCursor {
     }
 
     /// Whether a checkpoint with only the changes leaves some of the jumps out.
-    pub(crate) fn has_many_jumps(&self) -> bool {
+    fn has_many_jumps(&self) -> bool {
         self.jumps.len() > JUMPS_REPEATED_MAX
     }
 

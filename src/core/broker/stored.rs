@@ -399,7 +399,6 @@ impl<D: Disk> StoredTopic<D> {
         if !is_whole {
             return journal.append(frame, is_durable);
         }
-        owner.before_journal()?;
         journal.rewrite(frame, is_durable)
     }
 
@@ -761,11 +760,10 @@ mod tests {
     static IDS: IdSource = IdSource::new(1, 0);
     const NOW: Now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
 
-    /// Records losses. Refuses a journal while `refuses_journal` is set.
+    /// Records losses.
     #[derive(Default)]
     struct Owner {
         losses: Mutex<Vec<String>>,
-        refuses_journal: AtomicBool,
     }
 
     impl TopicOwner for Owner {
@@ -778,14 +776,6 @@ mod tests {
                     other => format!("{other:?}"),
                 };
                 self.losses.lock().push(text);
-            }
-        }
-
-        fn before_journal(&self) -> io::Result<()> {
-            if self.refuses_journal.load(Ordering::Relaxed) {
-                Err(io::ErrorKind::StorageFull.into())
-            } else {
-                Ok(())
             }
         }
     }
@@ -958,19 +948,6 @@ mod tests {
                 TopicFiles { log: disk.clone(), journal: disk, compacted: files.compacted.clone() };
             assert_eq!(load(&files).0, 1, "byte {at}");
         }
-    }
-
-    #[test]
-    fn no_journal_is_written_while_older_builds_could_open_the_topic() {
-        let files = files();
-        let owner = Owner::default();
-        let options = options(Mode::WriteThrough);
-        let topic = StoredTopic::create(name(), files.clone(), options, settings()).unwrap();
-        let has_journal = || files.journal.read("journal").unwrap().is_some();
-        owner.refuses_journal.store(true, Ordering::Relaxed);
-        assert!(!topic.save(NOW, &owner) && !has_journal());
-        owner.refuses_journal.store(false, Ordering::Relaxed);
-        assert!(topic.save(NOW, &owner) && has_journal());
     }
 
     #[test]

@@ -130,12 +130,6 @@ pub trait Host {
     /// Has the cluster's settings saved and sent to other nodes soon. Any lock may be held.
     fn settings_changed(&self);
 
-    /// Keeps older builds out of the data path while it has the file of recent settings, or lets
-    /// them in again.
-    fn mark_recent_settings(&self, _has_any: bool) -> io::Result<()> {
-        Ok(())
-    }
-
     /// All chapters that have a folder.
     fn chapters(&self) -> io::Result<Vec<Chapter>>;
 

@@ -69,7 +69,6 @@ impl<N: Clone + Ord> JobRounds<N> {
                 self.obstacles.entry(node.clone()).or_insert(JobObstacle::Incomplete);
             }
 
-            // Release 0.5.0 says nothing of this, and would refuse a request that does.
             if !outcome.done.is_empty() {
                 self.done.extend(outcome.done.iter().filter(|it| *it != OWN_LOGS).cloned());
                 let known = outcome.done.iter().chain(&outcome.unfinished);

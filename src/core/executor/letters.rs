@@ -28,9 +28,6 @@ impl<'a, H: Host> Executor<'a, H> {
             // The same letter may be stored twice, so each gets a new id.
             letter.id = self.host().ids().reserve(1, now.wall);
             letter.origin = origin_of_return(now.wall).into();
-            // A letter keeps its age, so a node of release 0.5.0 would let it expire. But limits
-            // spare a deferred publish on any node, and this one is due at once.
-            letter.deliver_at = letter.timestamp.max(1);
         }
 
         let mut wakes = Wakes::default();

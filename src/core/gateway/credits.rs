@@ -210,12 +210,6 @@ impl Credits {
         });
     }
 
-    /// An older name of [`notified`](Self::notified).
-    #[doc(hidden)]
-    pub fn rang(&mut self, id: NodeId) {
-        self.notified(id);
-    }
-
     fn change(&mut self, id: NodeId, change: impl FnOnce(&mut Node, Duration)) {
         if let Ok(index) = self.nodes.binary_search_by_key(&id, |node| node.id) {
             change(&mut self.nodes[index], self.visit);
@@ -248,12 +242,6 @@ impl Credits {
         }
         self.due = self.find_due(now);
         updates
-    }
-
-    /// An older name of [`take_updates`](Self::take_updates).
-    #[doc(hidden)]
-    pub fn take_orders(&mut self, now: Moment) -> Vec<ReadyUpdate> {
-        self.take_updates(now)
     }
 
     /// When [`take_updates`](Self::take_updates) may have updates although nothing has happened.

@@ -87,7 +87,7 @@ pub type WireLease = [u64; 11];
 pub struct JobLease {
     id: u64,
     /// When the message was published. Two nodes may give out the same id, but hardly in the same
-    /// nanosecond. `None`: the state comes from a standalone gateway, or from release 0.5.0.
+    /// nanosecond. `None`: the state comes from a standalone gateway.
     timestamp: Option<i64>,
     serial: u32,
     attempts: u16,

@@ -19,7 +19,7 @@ use crate::known_nodes::{KNOWN_NODES_MAX, KnownNode};
 const SAVES_PER_LIMIT: u32 = 64;
 const SAVE_PERIOD_MAX: Duration = Duration::from_secs(600);
 
-/// Begins a line with the `forget_after` of a node. Release 0.5.0 skips such lines.
+/// Begins a line with the `forget_after` of a node.
 const ANNOUNCED_MARK: &str = "forget_after ";
 
 /// The absence of one node. The order of its fields is its format in frames.

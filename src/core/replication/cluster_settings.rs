@@ -250,7 +250,7 @@ impl ClusterSettings {
     }
 
     /// The entries that end the factors which have outlived the deletion of their topic. That
-    /// happens at a node of version 0.3.0, or if they were set in a network partition.
+    /// happens if they were set in a network partition.
     pub fn ends_of_orphaned_factors(&self) -> Vec<(Subject, Entry)> {
         let factors = self.iter().filter_map(|(subject, entry)| match subject {
             Subject::Queue(queue, Aspect::Factor) => Some((queue, entry)),

@@ -124,18 +124,15 @@ pub(crate) enum Payload<'a> {
     HasRetained(bool),
     /// For how long nodes have been away.
     Absences(Vec<(NodeId, TimeAway)>),
-    /// States of leases in a channel.
-    Leases { channel: &'a str, leases: Vec<WireLease> },
-    /// The `forget_after` of nodes, each with the epoch that has announced it. Only for nodes with
-    /// [`FORGET_AFTER_REVISION`].
+    /// No member sends this any more. It keeps the numbers of the later variants.
+    Removed,
+    /// The `forget_after` of nodes, each with the epoch that has announced it.
     ForgetAfter(Vec<(NodeId, u64, Duration)>),
-    /// Which absent nodes are no longer needed. Only for nodes with the same revision.
+    /// Which absent nodes are no longer needed.
     Rebuilds(RebuildReport),
-    /// In place of `Leases` for nodes with [`JOBS_REVISION`]: each state with the
-    /// timestamp of its message.
-    TimedLeases { channel: &'a str, leases: Vec<(WireLease, Option<i64>)> },
-    /// The sender waits until the receiver's file has the state that it has now. Only for nodes
-    /// with the same revision.
+    /// States of leases in a channel, each with the timestamp of its message.
+    Leases { channel: &'a str, leases: Vec<(WireLease, Option<i64>)> },
+    /// The sender waits until the receiver's file has the state that it has now.
     SaveRequest(u64),
     /// The answer to that.
     SaveAnswer(SaveAnswer),
@@ -230,17 +227,10 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = JOBS_REVISION;
+pub(crate) const REVISION: u32 = 12;
 
-/// The first revision in which a lease has the timestamp of its message, and a failover gets the
-/// attempts of all replicas.
-pub(crate) const JOBS_REVISION: u32 = 12;
-
-/// The first revision in which each node has its own `forget_after`, and reports its rebuilds.
-pub(crate) const FORGET_AFTER_REVISION: u32 = 11;
-
-/// The revision of release 0.5.0. A node with a lower one is refused.
-pub(crate) const REVISION_MIN: u32 = 10;
+/// The revision of release 0.6.0. A node with a lower one is refused.
+pub(crate) const REVISION_MIN: u32 = 12;
 
 /// Most entries of the table of known nodes, or of absences, in one frame.
 pub(crate) const NODES_PER_FRAME_MAX: usize = 32;
@@ -388,8 +378,8 @@ pub enum FrameError {
     /// The frame is not valid after the previous one.
     #[error("out of sequence")]
     OutOfSequence,
-    /// The sender is older than release 0.5.0.
-    #[error("the node is older than release 0.5.0")]
+    /// The sender is older than release 0.6.0.
+    #[error("the node is older than release 0.6.0")]
     OldRevision,
 }
 

@@ -23,12 +23,10 @@ use crate::files::{
     DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, names_in, read_file, remove_file,
     replace_file, sync_dir,
 };
-use crate::format::FORMAT_FILE;
 use crate::own_files::is_own;
 use crate::reserve::RESERVE_FILE;
 use crate::shared_log::SHARED_LOG_FILES;
 use crate::snapshot::copy_file;
-use crate::staging::STAGING_DIR;
 
 const BACKUP_DIR: &str = "backup";
 const NEW_DIR: &str = "backup.new.tmp";
@@ -176,15 +174,10 @@ impl NewBackup<'_> {
             }
         }
         // These files are replaced whole, and none must be as old as the topics.
+        // All are read through the page cache, so they are whole without the shared log.
         let left_out = [left_out, &[RESERVE_FILE, MANIFEST_FILE], &SHARED_LOG_FILES].concat();
         copy_files(data_path.dir(), &self.dir, |it| is_own(it) && !left_out.contains(&it))?;
-        // The files are read through the page cache, so they are whole without the shared log.
-        if data_path.shared_log().is_some() {
-            let format = format!("{}\n", data_path.format_without_shared_log());
-            replace_file(&self.dir, FORMAT_FILE, format.as_bytes(), false)?;
-        }
         checked_files::complete_writes(&DirDisk::new(&self.dir))?;
-        copy_files(&data_path.dir().join(STAGING_DIR), &self.dir.join(STAGING_DIR), |_| true)?;
         data_path.snapshots().copy_growing()?;
         Ok(&self.dir)
     }

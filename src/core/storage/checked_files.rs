@@ -1,7 +1,6 @@
 //! Checksums for the small files whose content travels to other nodes.
 //!
-//! Older builds read these files as they are, and would pass on a checksum as part of their
-//! content. So each has a copy, `<name>.checked`, whose first line has the checksum and the length:
+//! Each has a copy, `<name>.checked`, whose first line has the checksum and the length:
 //!
 //! ```text
 //! crc32c=e3069283 bytes=9
@@ -10,24 +9,13 @@
 //! The copy is written first, and it counts if the two differ. So a crash between the two writes
 //! loses nothing, and neither does damage to the file itself. A file that was removed stays so,
 //! except for the policies.
-//!
-//! An older build changes a file without its copy. That cannot be told from damage by the file, but
-//! by the file with gossip's epoch, which every build writes at its start: only builds that keep
-//! the copies put [`EPOCH_MARK`] before the number.
 
 use std::io;
 
 use tracing::warn;
 
-use crate::disk::{Disk, of_file};
+use crate::disk::Disk;
 use crate::small_files::SmallFile;
-
-/// The file with gossip's epoch.
-const EPOCH_FILE: &str = SmallFile::GossipEpoch.name();
-
-/// Older builds read this as the sign of the number, and do not write it. No flipped bit, zeroed
-/// byte or truncation turns it into a digit. Repair the other files before it is written.
-pub const EPOCH_MARK: char = '+';
 
 /// Without this file a node would remove retained messages, so it is restored while its copy
 /// exists.
@@ -53,7 +41,7 @@ pub enum Fault {
 enum Compared {
     Missing,
     Intact(Vec<u8>),
-    /// An older build has written the file.
+    /// The file has no copy, as in the data of an older build.
     Unchecked(Vec<u8>),
     DamagedFile(Vec<u8>),
     DamagedCopy(Vec<u8>),
@@ -123,17 +111,14 @@ pub(crate) fn fault(disk: &impl Disk, name: &str) -> io::Result<Option<Fault>> {
 }
 
 /// See [`SmallFiles::repair`](crate::SmallFiles::repair).
-pub(crate) fn repair(disk: &impl Disk) -> io::Result<()> {
+pub(crate) fn repair(disk: &impl Disk) {
     for file in SmallFile::ALL.into_iter().filter(|file| file.has_checksum()) {
         let name = file.name();
         let copy = copy_name(name);
         let written = match compare(disk, name) {
             Ok(Compared::Intact(_) | Compared::Lost) => Ok(()),
             Ok(Compared::Missing) => remove(disk, &copy),
-            Ok(Compared::Unchecked(content)) => {
-                remove(disk, &copy).map_err(|error| of_file(&copy, error))?;
-                disk.replace(&copy, &copy_of(&content), true)
-            }
+            Ok(Compared::Unchecked(content)) => disk.replace(&copy, &copy_of(&content), true),
             Ok(Compared::DamagedFile(content)) => {
                 warn!(file = name, "a file differs from its intact copy, and is restored from it");
                 disk.replace(name, &content, true)
@@ -148,7 +133,6 @@ pub(crate) fn repair(disk: &impl Disk) -> io::Result<()> {
             warn!(file = name, %error, "cannot bring a file and its copy up to date");
         }
     }
-    Ok(())
 }
 
 /// Makes each file match its copy, in a folder into which the two were copied one after the other.
@@ -167,11 +151,7 @@ fn has_checksum(name: &str) -> bool {
 
 fn compare(disk: &impl Disk, name: &str) -> io::Result<Compared> {
     let Some(file) = disk.read(name)? else {
-        let copy = if name == NEVER_REMOVED && !has_older_build_run(disk)? {
-            disk.read(&copy_name(name))?
-        } else {
-            None
-        };
+        let copy = if name == NEVER_REMOVED { disk.read(&copy_name(name))? } else { None };
         return Ok(match copy.as_deref().map(content_of) {
             None => Compared::Missing,
             Some(Some(content)) => Compared::DamagedFile(content.to_vec()),
@@ -183,21 +163,11 @@ fn compare(disk: &impl Disk, name: &str) -> io::Result<Compared> {
     if after_checksum == Some(&file) {
         return Ok(Compared::Intact(file));
     }
-    if has_older_build_run(disk)? {
-        return Ok(Compared::Unchecked(file));
-    }
     Ok(match content_of(&copy) {
         Some(content) => Compared::DamagedFile(content.to_vec()),
         None if after_checksum.is_some() => Compared::DamagedCopy(file),
         None => Compared::Lost,
     })
-}
-
-/// Whether the last process in this directory was one that does not keep the copies.
-fn has_older_build_run(disk: &impl Disk) -> io::Result<bool> {
-    let epoch = disk.read(EPOCH_FILE)?.unwrap_or_default();
-    let number = epoch.strip_suffix(b"\n").unwrap_or_default();
-    Ok(!number.is_empty() && number.iter().all(u8::is_ascii_digit))
 }
 
 /// Removes a file for good, if it is there.
@@ -240,16 +210,10 @@ mod tests {
     /// A directory in which this build has run, and has written each of `contents` in turn.
     fn written(contents: &[&[u8]]) -> MemoryDisk {
         let disk = MemoryDisk::new();
-        start(&disk);
         for content in contents {
             replace(&disk, NAME, content, true).unwrap();
         }
         disk
-    }
-
-    fn start(disk: &MemoryDisk) {
-        repair(disk).unwrap();
-        disk.replace(EPOCH_FILE, format!("{EPOCH_MARK}1700\n").as_bytes(), true).unwrap();
     }
 
     /// The directory with each flipped bit, each truncation and each run of zeros in one file.
@@ -273,13 +237,12 @@ mod tests {
     }
 
     #[test]
-    fn the_file_stays_as_older_builds_read_it_and_only_listed_ones_get_a_copy() {
+    fn only_listed_files_get_a_copy() {
         let disk = written(&[b"123456789"]);
         replace(&disk, "drain", b"x", true).unwrap();
-        assert_eq!(disk.list().unwrap(), ["drain", EPOCH_FILE, NAME, COPY]);
+        assert_eq!(disk.list().unwrap(), ["drain", NAME, COPY]);
         assert_eq!(disk.read(NAME).unwrap().unwrap(), b"123456789");
         assert_eq!(disk.read(COPY).unwrap().unwrap(), b"crc32c=e3069283 bytes=9\n123456789");
-        assert_eq!(format!("{EPOCH_MARK}17").parse(), Ok(17_u64));
     }
 
     #[test]
@@ -288,7 +251,7 @@ mod tests {
             for disk in all_damages(&written(&[OLD, content]), NAME) {
                 assert_eq!(fault(&disk, NAME).unwrap(), Some(Fault::File));
                 assert_eq!(read(&disk, NAME).unwrap().unwrap(), content);
-                start(&disk);
+                repair(&disk);
                 assert_eq!(disk.read(NAME).unwrap().unwrap(), content);
             }
         }
@@ -302,7 +265,7 @@ mod tests {
                 let has_checksum = copy.starts_with(first_line(content).as_bytes());
                 let expected = if has_checksum { Fault::Copy } else { Fault::Lost };
                 assert_eq!(fault(&disk, NAME).unwrap(), Some(expected));
-                start(&disk);
+                repair(&disk);
                 if !has_checksum {
                     assert!(is_lost(&read(&disk, NAME).unwrap_err()), "also after a start");
                     replace(&disk, NAME, content, true).unwrap();
@@ -318,7 +281,7 @@ mod tests {
         let disk = written(&[]);
         replace(&disk, NEVER_REMOVED, NEW, true).unwrap();
         disk.remove(NEVER_REMOVED).unwrap();
-        start(&disk);
+        repair(&disk);
         assert_eq!(disk.read(NEVER_REMOVED).unwrap().unwrap(), NEW);
     }
 
@@ -332,31 +295,16 @@ mod tests {
     }
 
     #[test]
-    fn no_damage_to_the_epoch_lets_a_damaged_file_pass_for_that_of_an_older_build() {
-        let disk = written(&[NEW]);
-        disk.damage(NAME, |bytes| bytes[0] ^= 1);
-        for disk in all_damages(&disk, EPOCH_FILE) {
-            assert_eq!(read(&disk, NAME).unwrap().unwrap(), NEW);
-        }
-    }
-
-    #[test]
-    fn what_an_older_build_has_written_counts_and_gets_a_checksum_even_after_a_full_disk() {
-        for (before, is_full) in [(&[][..], false), (&[OLD], false), (&[OLD], true)] {
-            let disk = written(before);
-            disk.replace(EPOCH_FILE, b"1701\n", true).unwrap();
-            disk.replace(NAME, NEW, true).unwrap();
-            assert_eq!(fault(&disk, NAME).unwrap(), None);
-            if is_full {
-                disk.set_free_space(Some(0));
-                repair(&disk).unwrap();
-                disk.set_free_space(None);
-                disk.damage(EPOCH_FILE, |bytes| bytes.insert(0, b'+'));
-            }
-            start(&disk);
-            disk.damage(NAME, Vec::clear);
-            assert_eq!(read(&disk, NAME).unwrap().unwrap(), NEW);
-        }
+    fn a_file_without_a_copy_counts_and_gets_a_checksum_even_after_a_full_disk() {
+        let disk = written(&[]);
+        disk.replace(NAME, NEW, true).unwrap();
+        assert_eq!(fault(&disk, NAME).unwrap(), None);
+        disk.set_free_space(Some(0));
+        repair(&disk);
+        disk.set_free_space(None);
+        repair(&disk);
+        disk.damage(NAME, Vec::clear);
+        assert_eq!(read(&disk, NAME).unwrap().unwrap(), NEW);
     }
 
     #[test]
@@ -364,7 +312,7 @@ mod tests {
         for (before, after) in [(&[][..], None), (&[OLD], Some(NEW))] {
             let disk = written(before);
             disk.replace(COPY, &copy_of(NEW), true).unwrap();
-            start(&disk);
+            repair(&disk);
             assert_eq!(read(&disk, NAME).unwrap().as_deref(), after);
             assert_eq!(disk.read(NAME).unwrap().as_deref(), after);
         }
@@ -390,7 +338,7 @@ mod tests {
         let disk = written(&[NEW]);
         disk.remove(NAME).unwrap();
         assert_eq!(read(&disk, NAME).unwrap(), None);
-        start(&disk);
-        assert_eq!(disk.list().unwrap(), [EPOCH_FILE]);
+        repair(&disk);
+        assert!(disk.list().unwrap().is_empty());
     }
 }

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::{Component, Path};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use grapevine_protocol::Moment;
@@ -10,8 +9,7 @@ use grapevine_protocol::Moment;
 use crate::chapter_dir::CHAPTERS_DIR;
 use crate::data_path::{DataPath, TOPICS_DIR};
 use crate::files::DirDisk;
-use crate::format::may_have_shared_log;
-use crate::shared_log::{Redo, SHARED_LOG_FILES, SharedDisk, SharedLog, SharedLogOptions};
+use crate::shared_log::{Redo, SharedDisk, SharedLog, SharedLogOptions};
 
 /// A folder in a data path.
 pub type DataDisk = SharedDisk<DirDisk>;
@@ -20,23 +18,14 @@ pub type DataDisk = SharedDisk<DirDisk>;
 #[derive(Debug)]
 pub(crate) struct SharedLogLink {
     root: Arc<Path>,
-    /// Whether the format must keep builds out that do not know the shared log.
-    is_marked: AtomicBool,
     log: OnceLock<Arc<SharedLog<DirDisk>>>,
     preview: OnceLock<Arc<Redo>>,
 }
 
 impl SharedLogLink {
-    /// Looks at the data path `root`.
-    pub(crate) fn find(root: &Path) -> Self {
-        // An older build may have restored a backup here, and has left these files alone.
-        let has_files = SHARED_LOG_FILES.iter().any(|name| root.join(name).exists());
-        let is_marked = AtomicBool::new(has_files && may_have_shared_log(root));
-        Self { root: root.into(), is_marked, log: OnceLock::new(), preview: OnceLock::new() }
-    }
-
-    pub(crate) fn is_marked(&self) -> bool {
-        self.is_marked.load(Ordering::SeqCst)
+    /// The link for the data path `root`. No I/O.
+    pub(crate) fn new(root: &Path) -> Self {
+        Self { root: root.into(), log: OnceLock::new(), preview: OnceLock::new() }
     }
 
     /// Gives the folder of a topic or chapter its access to the shared log.
@@ -64,7 +53,8 @@ impl DataPath {
     /// The log cannot be read.
     pub fn read_shared_log(&self) -> io::Result<Redo> {
         let redo = Redo::read(&self.disk())?;
-        Ok(if self.shared_log_link().is_marked() { redo } else { redo.without_writes() })
+        // An older build may have restored a backup here, and has left these files alone.
+        Ok(if self.may_have_shared_log() { redo } else { redo.without_writes() })
     }
 
     /// See [`Redo::write`].
@@ -84,15 +74,13 @@ impl DataPath {
         redo.write(path, &DirDisk::sharing(self.dir().join(folder), Arc::clone(self.open_files())))
     }
 
-    /// Removes the old shared log. Call [`mark_format`](Self::mark_format) afterwards.
+    /// Removes the old shared log.
     ///
     /// # Errors
     ///
     /// The disk's error.
     pub fn end_redo(&self, redo: &Redo) -> io::Result<()> {
-        redo.finish(&self.disk())?;
-        self.set_shared_log_mark(false);
-        Ok(())
+        redo.finish(&self.disk())
     }
 
     /// Lets all topics and chapters read as they would after `redo`, which is not carried out.
@@ -100,16 +88,10 @@ impl DataPath {
         self.shared_log_link().preview.get_or_init(|| Arc::new(redo));
     }
 
-    /// Notes whether a shared log is about to be opened, or is gone again. Call
-    /// [`mark_format`](Self::mark_format) afterwards. No I/O.
-    pub fn set_shared_log_mark(&self, has_log: bool) {
-        self.shared_log_link().is_marked.store(has_log, Ordering::SeqCst);
-    }
-
-    /// Lets the topics and chapters that are opened from now on share their syncs. No I/O.
+    /// Lets the topics and chapters that are opened from now on share their syncs. Call
+    /// [`mark_format`](Self::mark_format) before. No I/O.
     pub fn open_shared_log(&self, options: SharedLogOptions, now: Moment) {
         let link = self.shared_log_link();
-        assert!(link.is_marked(), "an older build would lose what only the shared log has");
         link.log
             .get_or_init(|| Arc::new(SharedLog::new(self.disk().inner().clone(), options, now)));
     }

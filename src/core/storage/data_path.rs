@@ -6,7 +6,7 @@
 //!                             ~.side/                     the compacted log of the topic
 //! <data>/chapters/                                        see `chapter_dir`
 //! <data>/backup/                                          see `backup`
-//! <data>/importing/                                       see `staging` and `format`
+//! <data>/importing/                                       see `staging`
 //! <data>/reserve                                          see `reserve`
 //! <data>/shared-log.0, shared-log.1                       see `shared_log`
 //! <data>/<name>                                           the node's own; see `small_files`
@@ -17,7 +17,6 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use rustix::fs::{FlockOperation, flock};
 use tracing::warn;
@@ -29,7 +28,7 @@ use crate::files::{DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, remove_file,
 use crate::folder_sync::FolderSync;
 use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
-use crate::small_files::{SmallFile, SmallFiles};
+use crate::small_files::SmallFiles;
 use crate::snapshot::Snapshots;
 use crate::topic_folders::{Case, TOPIC_SUFFIX, TopicFolders, topic_of_folder};
 use crate::waiting::Wait;
@@ -47,7 +46,6 @@ pub struct DataPath {
     snapshots: Arc<Snapshots>,
     chapter_names: Arc<ChapterNames>,
     topics_sync: Arc<FolderSync>,
-    has_recent_settings: Arc<AtomicBool>,
     shared_log_link: Arc<SharedLogLink>,
     small_files: SmallFiles<DataDisk>,
 }
@@ -125,10 +123,7 @@ impl DataPath {
             snapshots: Arc::default(),
             chapter_names: Arc::default(),
             topics_sync: Arc::default(),
-            has_recent_settings: Arc::new(
-                small_files.path(SmallFile::RecentSettings).exists().into(),
-            ),
-            shared_log_link: Arc::new(SharedLogLink::find(dir)),
+            shared_log_link: Arc::new(SharedLogLink::new(dir)),
             small_files,
         })
     }
@@ -139,10 +134,6 @@ impl DataPath {
 
     pub(crate) const fn snapshots(&self) -> &Arc<Snapshots> {
         &self.snapshots
-    }
-
-    pub(crate) fn has_recent_settings(&self) -> &AtomicBool {
-        &self.has_recent_settings
     }
 
     pub(crate) const fn chapter_names(&self) -> &Arc<ChapterNames> {

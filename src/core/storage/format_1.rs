@@ -1,4 +1,4 @@
-//! The saved state of a topic in format 1, which builds without a journal read and write.
+//! The saved state of a topic in format 1, which builds without a journal have written.
 //!
 //! ```text
 //! topic.state         "gvts": whether the topic is paused, and how far it is released
@@ -16,7 +16,7 @@ use tracing::warn;
 
 use grapevine_protocol::is_valid_name;
 
-use crate::codec::{DecodeError, Decoder, Encoder};
+use crate::codec::{DecodeError, Decoder};
 use crate::disk::{Disk, of_file};
 use crate::log_id::LogId;
 use crate::ranges::Ranges;
@@ -83,42 +83,6 @@ pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
     Ok(found)
 }
 
-/// Writes the state of a topic, or of one chapter. Call [`sync`] afterwards.
-///
-/// For each channel it writes the cursor of `log_id` and the pending messages in that log. For the
-/// own log these include the messages in the compacted log.
-///
-/// # Errors
-///
-/// The disk's error.
-pub fn write<'a, D: Disk>(
-    disk: &D,
-    log_id: LogId,
-    topic: &SavedTopic,
-    channels: impl IntoIterator<Item = (&'a str, &'a SavedChannel)>,
-) -> io::Result<()> {
-    for (name, state) in channels {
-        if let Some(bytes) = encode_channel(state, log_id) {
-            disk.replace(&format!("{name}{CHANNEL_SUFFIX}"), &bytes, false)?;
-        }
-    }
-    let mut out = Encoder::sealed(TOPIC_MAGIC);
-    out.bool(topic.is_paused);
-    out.position(topic.high_watermark);
-    disk.replace(STATE_FILE, &out.seal(), false)
-}
-
-/// Brings the files of this format to the device.
-///
-/// # Errors
-///
-/// The device's error.
-pub fn sync<D: Disk>(disk: &D) -> io::Result<()> {
-    let files = disk.list()?;
-    let files = files.iter().map(String::as_str).filter(|file| is_its_file(file));
-    disk.sync_replaced(&Vec::from_iter(files))
-}
-
 /// Removes the files of this format.
 ///
 /// # Errors
@@ -159,25 +123,6 @@ fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
         high_watermark,
         compacted_end: ALL_OF_COMPACTED,
     })
-}
-
-/// `None`: the channel does not read `log_id`.
-fn encode_channel(state: &SavedChannel, log_id: LogId) -> Option<Vec<u8>> {
-    let cursor = state.cursors.get(&log_id)?;
-    let mut out = Encoder::sealed(CHANNEL_MAGIC);
-    out.bool(state.is_paused);
-    out.position(cursor.next);
-    out.position(cursor.known_end);
-    out.u64(cursor.deferred_ahead);
-    out.list(cursor.jumps.iter(), |out, jump| jump.encode(out));
-    let is_of_log = |of: LogId| of == log_id || (of, log_id) == (LogId::COMPACTED, LogId::OWN);
-    let pending = Vec::from_iter(state.pending.iter().filter(|pending| is_of_log(pending.log_id)));
-    out.list(pending.iter(), |out, pending| {
-        out.position(pending.position);
-        out.bool(pending.log_id == LogId::COMPACTED);
-        pending.encode_fields(out);
-    });
-    Some(out.seal())
 }
 
 fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
@@ -242,19 +187,16 @@ mod tests {
     use super::*;
     use crate::{Frame, Journal, MemoryDisk};
 
-    fn channel() -> SavedChannel {
-        let jumps = vec![Jump { at: 9, to: Position { seq: 12, offset: 600 } }];
-        let cursor = SavedCursor { jumps, deferred_ahead: 2, ..SavedCursor::default() };
-        let pending =
-            |log_id| SavedMessage { log_id, id: 7, attempts: 3, ..SavedMessage::default() };
-        let pending = vec![pending(LogId::OWN), pending(LogId::COMPACTED)];
-        SavedChannel { is_paused: true, cursors: [(LogId::OWN, cursor)].into(), pending }
-    }
+    /// The files of a topic with the channel `c`, as 0f9d746 has written them.
+    const STATE: &[u8] =
+        include_bytes!("../../../tests/it/data/side-log/topics/t.topic/topic.state");
+    const CHANNEL: &[u8] =
+        include_bytes!("../../../tests/it/data/side-log/topics/t.topic/c.channel");
 
     fn written() -> MemoryDisk {
         let disk = MemoryDisk::default();
-        let topic = SavedTopic::default();
-        write(&disk, LogId::OWN, &topic, [("c", &channel())]).unwrap();
+        disk.replace(STATE_FILE, STATE, false).unwrap();
+        disk.replace("c.channel", CHANNEL, false).unwrap();
         disk
     }
 
@@ -262,7 +204,8 @@ mod tests {
     fn old_files_are_read_until_the_journal_is_on_the_device() {
         let disk = written();
         let (mut journal, found) = Journal::open(disk.clone()).unwrap();
-        assert_eq!(found.channels["c"].state, Some(channel()));
+        let pending = &found.channels["c"].state.as_ref().unwrap().pending;
+        assert!(pending.iter().any(|message| message.log_id == LogId::COMPACTED));
         assert!(journal.wants_whole(0));
         let whole = Frame { created: vec!["c".to_owned()], ..Frame::default() };
         disk.set_free_space(Some(10));
@@ -275,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_cut_or_a_changed_byte_anywhere_is_noticed() {
-        let bytes = encode_channel(&channel(), LogId::OWN).unwrap();
+        let bytes = CHANNEL.to_vec();
         for at in 0..bytes.len() {
             assert!(decode_channel(&bytes[..at]).is_err(), "cut at {at}");
             let mut changed = bytes.clone();

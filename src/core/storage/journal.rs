@@ -187,18 +187,6 @@ impl<D: Disk> Journal<D> {
         synced
     }
 
-    /// Removes all files of the journal, after files of format 1 were written.
-    ///
-    /// # Errors
-    ///
-    /// The disk's error.
-    pub fn remove(self) -> io::Result<()> {
-        for file in [OLD_FILE, NEW_FILE, JOURNAL_FILE] {
-            self.disk.remove(file)?;
-        }
-        self.disk.sync_replaced(&[])
-    }
-
     fn write(&mut self, at: u64, bytes: &[u8], is_durable: bool) -> io::Result<()> {
         let sync = || self.disk.sync_handle(&[JOURNAL_FILE]).sync();
         let written = self.disk.append(JOURNAL_FILE, at, bytes);

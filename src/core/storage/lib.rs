@@ -45,7 +45,7 @@
 //! | `small_files` | [`SmallFiles`]: the files that describe the node and its cluster |
 //! | `checked_files` | checksums of the small files whose content travels to other nodes |
 //! | `topic_folders` | the names of topics' folders, also where capitals make no difference |
-//! | `format` | the number of its format, and the note that keeps older builds out |
+//! | `format` | the number of its format |
 //! | `reserve` | [`Reserve`]: disk space for freeing a full disk |
 //! | `backup`, `snapshot` | [`NewBackup`]: a copy of the data path, made while it changes |
 //! | `staging` | [`Staging`]: importing topics, which then appear together |
@@ -127,7 +127,7 @@ pub use batch::{Batch, BatchedMessage};
 pub use blocks::{BlockRead, ReadBlock};
 pub use budget::CacheBudget;
 pub use chapter_dir::{CHAPTER_STATE_FILE, ChapterDir, read_chapter_state};
-pub use checked_files::{EPOCH_MARK, Fault, is_lost};
+pub use checked_files::{Fault, is_lost};
 pub use codec::DecodeError;
 pub use cut_damage::cut_damage;
 pub use damaged_spans::DamagedSpan;

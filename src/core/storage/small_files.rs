@@ -216,12 +216,9 @@ impl<D: Disk> SmallFiles<D> {
     /// Restores damaged files and copies from each other, and gives the files of older builds their
     /// copies. A lost file stays as it is, so that its reader fetches the content.
     ///
-    /// # Errors
-    ///
-    /// An outdated copy cannot be removed, so the epoch must not be written. Failed writes are only
-    /// logged, because a node must start on a full disk.
-    pub fn repair(&self) -> io::Result<()> {
-        checked_files::repair(&self.disk).map_err(|error| of_path(&self.dir, error))
+    /// Failed writes are only logged, because a node must start on a full disk.
+    pub fn repair(&self) {
+        checked_files::repair(&self.disk);
     }
 
     fn writer(&self, file: SmallFile) -> &Writer {

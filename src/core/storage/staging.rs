@@ -16,7 +16,6 @@ use std::sync::Arc;
 use crate::data_path::{DataPath, TOPICS_DIR, TopicDir, remove_dir};
 use crate::device::sync_all;
 use crate::files::{create_dir, read_file, replace_file, sync_dir};
-use crate::format::is_note;
 
 /// The directory in which topics are built. The data path stays locked while this value exists.
 #[derive(Clone, Debug)]
@@ -36,7 +35,7 @@ impl Staging {
         &self.dir
     }
 
-    /// Whether there is an import, complete or not. The note of `format` does not count.
+    /// Whether there is an import, complete or not. The note of an earlier release does not count.
     pub fn exists(&self) -> io::Result<bool> {
         if self.dir.join(TOPICS_DIR).try_exists()? {
             return Ok(true);
@@ -126,6 +125,11 @@ impl Staging {
     }
 }
 
+/// Whether the file `commit` has the note with which releases up to 0.6.0 kept older builds out.
+fn is_note(bytes: &[u8]) -> bool {
+    bytes.starts_with(b"{\"topics\":\"this is no import, leave it here: ")
+}
+
 /// Syncs a directory with everything in it.
 fn sync_tree(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
@@ -144,7 +148,7 @@ pub(crate) const STAGING_DIR: &str = "importing";
 /// Names the topics that are finished while others are not.
 const FINISHED_FILE: &str = "finished";
 /// Written last.
-pub(crate) const COMMIT_FILE: &str = "commit";
+const COMMIT_FILE: &str = "commit";
 
 #[cfg(test)]
 mod tests {

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_protocol::is_valid_name;
 
@@ -31,8 +30,6 @@ pub(crate) struct TopicFolders {
     case: Case,
     topics: Existing,
     chapters: Existing,
-    /// Whether a folder with a suffix for capitals was found or named.
-    has_suffix: AtomicBool,
 }
 
 /// The folders with unusual names that were in one directory at the start.
@@ -49,8 +46,7 @@ impl TopicFolders {
     pub(crate) fn find(dir: &Path, case: Case) -> io::Result<Self> {
         let topics = Existing::find(&dir.join(TOPICS_DIR))?;
         let chapters = Existing::find(&dir.join(CHAPTERS_DIR))?;
-        let has_suffix = !topics.with_suffix.is_empty() || !chapters.with_suffix.is_empty();
-        Ok(Self { case, topics, chapters, has_suffix: AtomicBool::new(has_suffix) })
+        Ok(Self { case, topics, chapters })
     }
 
     /// The name of a topic's folder in `topics/`.
@@ -61,11 +57,6 @@ impl TopicFolders {
     /// The name of a topic's folder in `chapters/`.
     pub(crate) fn in_chapters(&self, topic: &str) -> String {
         self.name(&self.chapters, topic)
-    }
-
-    /// Whether there may be a folder that builds of format 2 do not find.
-    pub(crate) fn has_suffix(&self) -> bool {
-        self.has_suffix.load(Ordering::Relaxed)
     }
 
     fn name(&self, existing: &Existing, topic: &str) -> String {
@@ -80,7 +71,6 @@ impl TopicFolders {
         if is_plain {
             return format!("{topic}{TOPIC_SUFFIX}");
         }
-        self.has_suffix.store(true, Ordering::Relaxed);
         format!("{topic}+{:x}{TOPIC_SUFFIX}", capitals(topic))
     }
 }
@@ -154,7 +144,6 @@ mod tests {
         let folders = TopicFolders::find(dir.path(), Case::Sensitive).unwrap();
         assert_eq!(folders.in_topics("Orders"), "Orders.topic");
         assert_eq!(folders.in_chapters("Orders"), "Orders.topic");
-        assert!(!folders.has_suffix());
     }
 
     #[test]

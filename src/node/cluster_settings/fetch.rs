@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use grapevine_gossip::peer_stream::POLICIES;
 use grapevine_net::task::Tasks;
-use grapevine_replication::{ClusterSettings, Entry, Section, Subject};
+use grapevine_replication::{
+    COMPARISON_BYTES_MAX, ClusterSettings, Compared, Comparison, Entry, Subject,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use super::sections;
-use super::share::{NOTIFIED_MAX, is_readable, some_members};
+use super::share::{NOTIFIED_MAX, REVISION, is_readable, some_members};
 use crate::exchange::Exchange;
 use crate::registry::Registry;
 
@@ -56,10 +57,20 @@ pub(super) async fn newest(registry: &Arc<Registry>) -> Option<Entry> {
 /// Goes through an exchange with nothing to offer, and returns the member's policies. The other
 /// settings are left for later, because this node has not read its own yet.
 async fn ask(registry: &Registry, address: SocketAddr) -> io::Result<Option<Entry>> {
-    let nothing = Section::ALL.map(|section| section.encode(&ClusterSettings::default()));
     let mut stream = Exchange::open(registry.cluster().handle(), POLICIES, address).await?;
-    stream.swap(&[]).await?;
-    let entries = sections::swap(&mut stream, &nothing).await?;
-    let mut entries = entries.into_iter().flatten().filter(is_readable);
+    stream.swap(&REVISION).await?;
+
+    let nothing = ClusterSettings::default();
+    let mut comparison = Comparison::default();
+    let settings = loop {
+        let own = comparison.message(&nothing);
+        let theirs = stream.swap_long(&own, COMPARISON_BYTES_MAX).await?;
+        match comparison.receive(&own, &theirs).map_err(io::Error::other)? {
+            Compared::Equal => return Ok(None),
+            Compared::Next(next) => comparison = next,
+            Compared::Differs(settings) => break settings,
+        }
+    };
+    let mut entries = settings.entries.into_iter().filter(is_readable);
     Ok(entries.find(|(subject, _)| *subject == Subject::Policies).map(|(_, entry)| entry))
 }

@@ -1,5 +1,5 @@
-//! The exchange of whole sections, for a node that has sent an empty first frame because it only
-//! fetches the policies.
+//! The exchange of whole sections. Only a member of release 0.6.0 asks for it, with an empty first
+//! frame, when it fetches the policies.
 //!
 //! ```text
 //! both nodes   a hash of each section | the sections that differ

@@ -7,8 +7,8 @@
 //! ```text
 //! both nodes   revision | the steps of a `Comparison` | done
 //! ```
-//! While two nodes agree, an exchange costs only the hashes of the first step. A node that only
-//! fetches the policies sends an empty frame in the place of the revision, and gets
+//! While two nodes agree, an exchange costs only the hashes of the first step. A member of release
+//! 0.6.0 that fetches the policies sends an empty frame in the place of the revision, and gets
 //! [whole sections](super::sections).
 //!
 //! A node waits for its first exchange before it creates a topic, or serves a publish or a
@@ -57,7 +57,7 @@ const MEMBERS_PER_INTERVAL: usize = 32;
 const ARRIVALS_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The first frame of a node that asks for a comparison.
-const REVISION: [u8; 1] = [1];
+pub(super) const REVISION: [u8; 1] = [1];
 
 /// Exchanges the settings with the other nodes, and waits up to `wait` for both sides to apply
 /// them. So the next request finds a change at any node. Returns whether all members have it.

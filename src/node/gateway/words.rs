@@ -58,8 +58,7 @@ pub(crate) fn lease_in(words: &[u8], now: Moment) -> Option<JobLease> {
     JobLease::decode(numbers.try_into().ok()?, now)
 }
 
-/// The response before a lease: the timestamp of its message. Release 0.5.0 would refuse a lease
-/// with one more number.
+/// The response before a lease: the timestamp of its message.
 pub(crate) fn of_timestamp(timestamp: i64) -> String {
     format!("timestamp={timestamp}")
 }

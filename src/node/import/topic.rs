@@ -17,8 +17,8 @@ use std::sync::Arc;
 use grapevine_broker::IdSource;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, DataDisk, Journal, Jump, Log, LogId, LogOptions, Mode, Position,
-    SavedChannel, SavedCursor, SavedMessage, SavedTopic, StoredMessage, TopicDir, format_1,
+    Batch, CacheBudget, ChannelEntry, DataDisk, Frame, Journal, Jump, Log, LogId, LogOptions, Mode,
+    Position, SavedChannel, SavedCursor, SavedMessage, SavedTopic, StoredMessage, TopicDir,
 };
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -83,9 +83,7 @@ pub(super) fn import_topic(
         .map(|(name, channel)| (name, channel.checkpoint(own, high_watermark)))
         .collect();
     let state = SavedTopic { is_paused: topic.is_paused, high_watermark, ..SavedTopic::default() };
-    // In format 1, which any build can finish after a crash. The start converts it.
-    let channels = checkpoints.iter().map(|(name, state)| (&***name, state));
-    format_1::write(&dir.disk(), LogId::OWN, &state, channels).map_err(at())?;
+    Journal::new(dir.disk()).rewrite(&whole_frame(state, &checkpoints), false).map_err(at())?;
     let Writer { log, sections, imported, ids, .. } = writer;
     drop(log);
     if ids.renamed() > 0 {
@@ -94,6 +92,16 @@ pub(super) fn import_topic(
     read_back(name, dir, options, &sections, end, startup)?;
     read_back_states(name, dir, &state, &checkpoints)?;
     Ok(Imported { highest_id: ids.highest(), ..imported })
+}
+
+/// The first frame of a topic's journal.
+fn whole_frame(topic: SavedTopic, checkpoints: &[(&ChannelName, SavedChannel)]) -> Frame {
+    let mut frame = Frame { topic, ..Frame::default() };
+    for (name, state) in checkpoints {
+        frame.created.push(name.to_string());
+        frame.channels.push((name.to_string(), ChannelEntry { state: state.clone(), left: None }));
+    }
+    frame
 }
 
 /// A channel whose queue has been written.

@@ -39,16 +39,13 @@ const UNHEARD_WAIT_MAX: Duration = Duration::from_secs(3);
 pub(super) struct StopNotice {
     /// The HTTP address of the node.
     pub(super) name: String,
-    /// Its version, as in `/info`. Release 0.5.0 takes a node without one for 0.3.0.
-    #[serde(default)]
-    pub(super) version: String,
     pub(super) epoch: u64,
     pub(super) stage: StopStage,
     /// The unfinished messages that no other node has.
     pub(super) only_here: u64,
     /// The channels that had consumers when the stop began, as `topic/channel`.
     pub(super) consumed: Vec<String>,
-    /// The node's `forget_after`, in seconds. Release 0.5.0 sends none.
+    /// The node's `forget_after`, in seconds. A notice that release 0.5.0 has stored has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) forget_after: Option<u64>,
     /// Whether the node has sent no notice, and another one has written this for its death.
@@ -84,7 +81,6 @@ impl Announcer {
         let consumed = BTreeSet::from_iter(consumed.chain(elsewhere)).into_iter();
         let notice = StopNotice {
             name,
-            version: grapevine_protocol::VERSION.to_owned(),
             epoch: registry.cluster().handle().identity().1,
             stage: StopStage::Draining,
             only_here: 0,

@@ -220,7 +220,6 @@ impl Stops {
                     &record.producer.broadcast_address,
                     record.producer.http_port.into(),
                 ),
-                version: record.producer.version.clone(),
                 epoch: member.epoch,
                 stage: StopStage::Ended,
                 only_here: only_here(member.node),
@@ -441,7 +440,6 @@ mod tests {
         let consumed = vec!["t/c".to_owned()];
         StopNotice {
             name: "n:4151".to_owned(),
-            version: String::new(),
             epoch: 5,
             stage,
             only_here,

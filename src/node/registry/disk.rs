@@ -189,19 +189,4 @@ impl Registry {
         let _creation = self.creating_one(name);
         self.data_path.topic_dir(name).probe(PROBE_BYTES, self.existing_topic(name).is_some())
     }
-
-    /// Keeps out older builds, which cannot read this build's files.
-    ///
-    /// # Errors
-    ///
-    /// The disk's error. No such file must be written then.
-    pub(crate) fn mark_format(&self) -> io::Result<()> {
-        let mut marked = self.marked_format.lock();
-        let format = Some(self.data_path.format());
-        if *marked != format {
-            self.data_path.mark_format()?;
-            *marked = format;
-        }
-        Ok(())
-    }
 }

@@ -105,11 +105,6 @@ impl Host for Registry {
         self.note_change_of_settings();
     }
 
-    fn mark_recent_settings(&self, has_any: bool) -> io::Result<()> {
-        self.data_path().set_recent_settings(has_any);
-        self.mark_format()
-    }
-
     fn chapters(&self) -> io::Result<Vec<Chapter>> {
         let mut chapters = Vec::new();
         for (topic, folder) in self.data_path().chapters()? {
@@ -135,7 +130,6 @@ impl Host for Registry {
     }
 
     fn write_state(&self, chapter: &Chapter, state: &[u8], is_durable: bool) -> io::Result<()> {
-        self.mark_format()?;
         self.chapter_dir(chapter).write_state(state, is_durable)
     }
 

@@ -59,17 +59,13 @@ impl Registry {
         }
     }
 
-    /// Lets the topics share their syncs, if publishers wait for those. Call it before they load.
+    /// Lets the topics share their syncs, if publishers wait for those. Call it before they load,
+    /// and only if the data path has the newest format.
     pub(crate) fn open_shared_log(&self) {
         // Background syncs do without it. With 100 topics on a slow disk, it tripled the p99 of
         // publishers who do not wait for syncs.
         if !self.is_fsync() {
             return;
-        }
-        self.data_path.set_shared_log_mark(true);
-        if let Err(error) = self.mark_format() {
-            warn!(%error, "cannot open the shared log; each file is synced by itself");
-            return self.data_path.set_shared_log_mark(false);
         }
         let disk_bytes = size_and_free(&self.data_path).map_or(0, |disk| disk.size);
         let options = SharedLogOptions::for_disk(disk_bytes, rand::random());
@@ -91,7 +87,7 @@ impl Registry {
         }
     }
 
-    /// Removes the shared log, so that older builds can open the data path again.
+    /// Removes the shared log, so that the next start need not read it.
     pub(crate) fn close_shared_log(&self) {
         let Some(log) = self.data_path.shared_log() else { return };
         let files = log.unsettled_files();
@@ -101,12 +97,8 @@ impl Registry {
         }
         // `close` tries a file again that has failed here.
         in_parallel(&files, |file| drop(log.settle_file(file)));
-        let closed = log.close().and_then(|()| {
-            self.data_path.set_shared_log_mark(false);
-            self.mark_format()
-        });
-        if let Err(error) = closed {
-            error!(%error, "cannot remove the shared log; only this release can start here");
+        if let Err(error) = log.close() {
+            error!(%error, "cannot remove the shared log; the next start will read it");
         }
     }
 }

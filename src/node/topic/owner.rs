@@ -1,7 +1,5 @@
 //! Passes events of a topic's files to the node's log and health.
 
-use std::io;
-
 use grapevine_broker::{Loss, Notice, TopicOwner};
 use grapevine_protocol::TopicName;
 use grapevine_storage::{Damage, Flaw, JOURNAL_FILE, Recovery};
@@ -33,10 +31,6 @@ impl TopicOwner for Owner<'_> {
             Notice::Opened(recovery) => report_recovery(topic, recovery),
             Notice::Lost(loss) => report_loss(topic, &loss),
         }
-    }
-
-    fn before_journal(&self) -> io::Result<()> {
-        self.registry.mark_format()
     }
 }
 

@@ -174,13 +174,6 @@ impl Dialer {
         Self { asks_for_notifications: true, ..self }
     }
 
-    /// An older name of [`with_ready_notifications`](Self::with_ready_notifications).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn ringing(self) -> Self {
-        self.with_ready_notifications()
-    }
-
     /// Connects to `host:port`. Also returns what the node offers.
     ///
     /// # Errors

@@ -89,11 +89,3 @@ pub use bytes::Bytes;
 pub use grapevine_net::HttpError;
 pub use grapevine_net::tls::{CaCertificates, Identity, PemFile, Versions};
 pub use grapevine_protocol::{ChannelName, InvalidName, MessageId, TopicName};
-
-/// An older name of [`Credits`].
-#[doc(hidden)]
-pub type Slots = Credits;
-
-/// An older name of [`ReadyUpdate`].
-#[doc(hidden)]
-pub type Order = ReadyUpdate;

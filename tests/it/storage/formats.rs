@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::support::{Nsqd, command_of, eventually, run_to_exit};
+use crate::support::{Nsqd, eventually, run_to_exit};
 
 /// A node on a copy of the stored data path `name`, not started yet.
 fn prepare(name: &str, flags: &[&str]) -> Nsqd {
@@ -36,18 +36,6 @@ fn wait_for(node: &Nsqd, depth: u64) {
         let channel = node.channel_stats("t", "c");
         channel["depth"] == depth && channel["deferred_count"] == 1
     });
-}
-
-/// Stops a node, and takes the way back. Returns the names of the files of topic `t`.
-#[track_caller]
-fn write_format_1(node: &mut Nsqd) -> BTreeSet<String> {
-    assert!(node.terminate().success());
-    let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
-    command.args(["check", "-write-format=1"]).arg(node.data_path());
-    assert_eq!(run_to_exit(command).code, Some(0));
-    assert!(!node.data_path().join("format").exists());
-    let files = std::fs::read_dir(node.data_path().join("topics/t.topic")).expect("the topic");
-    files.map(|entry| entry.expect("a file").file_name().to_string_lossy().into_owned()).collect()
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -110,22 +98,17 @@ fn changes_beside_a_checkpoint_are_read_after_a_kill() {
     };
     assert_eq!(held(&node), numbers().count() as u64);
     node.restart();
-    assert!(node.data_path().join("importing/commit").exists(), "older builds are kept out");
     assert_eq!(held(&node), numbers().count() as u64);
 }
 
 #[test]
-fn a_moved_message_is_found_half_converted_and_after_the_way_back() {
+fn a_moved_message_is_found_when_its_topic_is_half_converted() {
     let mut node = open("side-log");
     wait_for(&node, 1);
     // A crash has come after the journal was written, and before the old files were removed.
     assert!(node.terminate().success());
     assert!(node.data_path().join("topics/t.topic/journal").exists());
     copy(&stored("side-log/topics"), &node.data_path().join("topics"));
-    node.launch();
-    wait_for(&node, 1);
-    let files = write_format_1(&mut node);
-    assert!(files.contains("c.channel") && !files.contains("journal"), "{files:?}");
     node.launch();
     wait_for(&node, 1);
     assert_eq!(node.consumer("t", "c", 1).take(), "new");
@@ -138,9 +121,6 @@ fn replicas_of_format_1_are_delivered_by_their_writer_and_by_their_replica() {
         node.launch();
         let is_writer = name == "copies/writer";
         if is_writer {
-            wait_for(&node, 6);
-            write_format_1(&mut node);
-            node.launch();
             wait_for(&node, 6);
             node.post_ok("/topic/unpause?topic=p", b"");
         }
@@ -179,5 +159,5 @@ fn the_settings_of_be36da0_stay_in_force_and_what_has_ended_is_dropped() {
     node.restart();
     node.create_channel("kept", "c");
     assert_eq!(node.channel_stats("kept", "c")["paused"], true);
-    assert!(read("replicas-of-topics").starts_with("kept ") && read("format") == "2\n");
+    assert!(read("replicas-of-topics").starts_with("kept ") && read("format") == "5\n");
 }

@@ -147,7 +147,6 @@ fn a_large_table_of_settings_stores_only_its_changes_and_they_survive_a_crash() 
     node.post_ok("/cluster/pause?topic=new&channel=c", b"");
     assert!(read("cluster-changes") == table && read("cluster-pauses").is_empty());
     assert!((2..5).contains(&read("recent-settings").lines().count()));
-    assert_eq!(read("format"), "4\n", "0.3.0 would start without these");
 
     node.kill();
     node.launch();
@@ -157,7 +156,6 @@ fn a_large_table_of_settings_stores_only_its_changes_and_they_survive_a_crash() 
     node.post_ok("/cluster/delete?topic=new", b"");
     assert!(node.terminate().success());
     assert!(read("cluster-changes").contains("new +topic") && read("recent-settings").is_empty());
-    assert_eq!(read("format"), "2\n");
 }
 
 #[test]

@@ -8,10 +8,6 @@ use crate::support::{Nsqd, Trouble, command, eventually};
 
 const FSYNC: [&str; 1] = ["-durability=fsync"];
 
-fn format_of(node: &Nsqd) -> String {
-    fs::read_to_string(node.data_path().join("format")).expect("the file").trim().to_owned()
-}
-
 fn has_shared_log(node: &Nsqd) -> bool {
     ["shared-log.0", "shared-log.1"].iter().any(|name| node.data_path().join(name).exists())
 }
@@ -36,7 +32,6 @@ fn after_power_failure() -> Nsqd {
 #[test]
 fn a_start_gets_acknowledged_messages_from_the_shared_log_and_a_clean_stop_removes_it() {
     let mut node = after_power_failure();
-    assert_eq!(format_of(&node), "5", "older builds must stay out");
     node.launch();
     let mut consumer = node.consumer("t", "c", 3);
     assert_eq!([consumer.take(), consumer.take(), consumer.take()], ["a", "b", "c"]);
@@ -45,7 +40,7 @@ fn a_start_gets_acknowledged_messages_from_the_shared_log_and_a_clean_stop_remov
     node.post_ok("/pub?topic=t", b"e");
     assert!(has_shared_log(&node));
     assert!(node.terminate().success());
-    assert_eq!((format_of(&node).as_str(), has_shared_log(&node)), ("2", false));
+    assert!(!has_shared_log(&node));
 }
 
 #[test]
@@ -58,7 +53,6 @@ fn a_check_sees_the_messages_in_the_shared_log_and_only_a_repair_writes_them() {
         assert_eq!(fs::read(segment_of(&node)).expect("the segment") != segment, is_written);
         assert_eq!(has_shared_log(&node), !is_written);
     }
-    assert_eq!(format_of(&node), "2");
 }
 
 #[test]
@@ -85,7 +79,6 @@ fn a_backup_is_whole_without_the_shared_log() {
     }
     assert_eq!(node.post("/backup", b"").json()["messages"], 3);
     let backup = node.data_path().join("backup");
-    assert_eq!(fs::read_to_string(backup.join("format")).expect("the file"), "2\n");
     assert!(has_shared_log(&node) && !backup.join("shared-log.0").exists());
 }
 

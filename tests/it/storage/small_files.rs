@@ -151,25 +151,6 @@ fn damage_does_not_make_an_old_policy_file_count_as_a_change() {
 }
 
 #[test]
-fn policies_that_an_older_build_has_written_count_after_the_next_upgrade() {
-    let mut node = Nsqd::start(&[]);
-    set_policy(&node, RETENTION);
-    stop(&mut node);
-    // An older build leaves the copies as they are, and writes the epoch without a sign.
-    let epoch: u64 = content(&node, "gossip.epoch").trim().parse().unwrap();
-    fs::write(node.data_path().join("gossip.epoch"), format!("{}\n", epoch + 1)).unwrap();
-    flip(&node, "policies");
-    assert_eq!(check(&node, &[]).0, Some(0));
-    for _ in 0..2 {
-        node.launch();
-        assert_eq!(policies(&node), policy("retention = '6d'"));
-        stop(&mut node);
-        flip(&node, "policies");
-        assert_eq!(check(&node, &[]).0, Some(1));
-    }
-}
-
-#[test]
 fn pauses_names_and_the_id_of_the_cluster_are_fetched_again() {
     const ID: &str = "00000000000000aa\n";
     let mut cluster = Cluster::of(2);

@@ -102,7 +102,7 @@ impl Channel {
             // Another node may have given the same id to a job that no worker has seen. The answer
             // to the lease would finish that job.
             let is_meant = new.get(&pending.id).is_some_and(|it| {
-                // Release 0.5.0 does not send the timestamp.
+                // A standalone gateway does not send the timestamp.
                 let may_be_running = it.timestamp().is_some() || pending.has_run();
                 let is_same = it.is_for(pending.id, pending.timestamp) && may_be_running;
                 (is_same || mutant!(LeaseMatchesAnyTimestamp))

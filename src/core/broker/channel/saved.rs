@@ -57,13 +57,6 @@ impl Channel {
         self.is_dirty |= self.has_grown;
     }
 
-    /// Makes the next checkpoint list all jumps. Release 0.5.0 reads only those of the last one.
-    pub(crate) fn repeat_jumps(&mut self) {
-        if self.cursors.iter().any(|(_, cursor)| cursor.has_many_jumps()) {
-            self.write_whole();
-        }
-    }
-
     /// For a planted bug.
     pub(crate) fn forget_attempts(&mut self) {
         for slot in Vec::from_iter(self.pending.iter().map(|(slot, _)| slot)) {

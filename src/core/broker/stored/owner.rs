@@ -1,4 +1,4 @@
-//! What a [`StoredTopic`](super::StoredTopic) tells its node, and asks of it.
+//! What a [`StoredTopic`](super::StoredTopic) tells its node.
 
 use std::io;
 
@@ -10,15 +10,6 @@ use crate::Missing;
 pub trait TopicOwner {
     /// Reports an event of the topic's files. The topic has handled it already.
     fn tell(&self, notice: Notice<'_>);
-
-    /// Prevents older builds, which cannot read a journal, from opening the files.
-    ///
-    /// # Errors
-    ///
-    /// Older builds cannot be kept out. The topic then writes no journal.
-    fn before_journal(&self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 /// A task on a topic's files that can fail.

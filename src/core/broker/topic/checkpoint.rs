@@ -51,7 +51,6 @@ impl<D: Disk> Topic<D> {
         self.unsaved.compare_high_watermark(self.logs.own.high_watermark);
         for channel in self.channels.values_mut() {
             channel.touch_grown();
-            channel.repeat_jumps();
         }
     }
 

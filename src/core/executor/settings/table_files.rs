@@ -70,7 +70,7 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Writes all settings to the files of their sections, where older builds and backups look.
+    /// Writes all settings to the files of their sections, where backups look.
     pub fn fold_settings(self) {
         let _changing = self.state().settings().changing.lock();
         self.write_table(false);
@@ -96,7 +96,10 @@ impl<H: Host> Executor<'_, H> {
             && sections.is_empty()
             && recent.len() <= RECENT_MAX
             && host.replicator().settings().len() > RECENT_MAX;
-        if stays_recent && (!has_new_lines || self.write_recent(&recent)) {
+        if stays_recent {
+            if has_new_lines {
+                self.write_recent(&recent);
+            }
             unsaved.lock().recent = recent;
             return;
         }
@@ -106,31 +109,19 @@ impl<H: Host> Executor<'_, H> {
             are_written &= self.write_section(section);
         }
         if had_recent && are_written {
-            self.remove_recent();
+            self.host().small_files().remove(SmallFile::RecentSettings);
         } else if had_recent {
             unsaved.lock().recent = recent; // that file still has the only copy of some
         }
     }
 
-    /// Returns `false` if the file must not be used, because older builds would overlook it.
-    fn write_recent(self, recent: &BTreeSet<Subject>) -> bool {
+    fn write_recent(self, recent: &BTreeSet<Subject>) {
         let host = self.host();
-        if host.mark_recent_settings(true).is_err() {
-            return false;
-        }
         let replicator = host.replicator();
         let entries = recent.iter().filter_map(|it| Some((it, replicator.settings().get(it)?)));
         let text = encode_changes(entries);
         drop(replicator);
         host.small_files().save(SmallFile::RecentSettings, text, true);
-        true
-    }
-
-    fn remove_recent(self) {
-        self.host().small_files().remove(SmallFile::RecentSettings);
-        if let Err(error) = self.host().mark_recent_settings(false) {
-            warn!(%error, "cannot write the format of the data path");
-        }
     }
 
     /// Returns whether the disk has taken the file. If not, the host tries again.
@@ -160,7 +151,7 @@ impl<H: Host> Executor<'_, H> {
             are_written &= self.write_section(section);
         }
         if are_written {
-            self.remove_recent();
+            self.host().small_files().remove(SmallFile::RecentSettings);
         } else {
             let subjects = decode_changes(&text).into_iter().flatten().map(|(subject, _)| subject);
             self.state().settings().unsaved.lock().recent.extend(subjects);

@@ -19,7 +19,7 @@ use super::Replicator;
 use super::replica::Role;
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{FrameError, JOBS_REVISION, Payload, WireAttempt};
+use crate::frame::{FrameError, Payload, WireAttempt};
 
 /// Most attempts in one frame. A longer one ends its stream.
 const FRAME_ATTEMPTS_MAX: usize = 1_000;
@@ -58,23 +58,23 @@ impl Replicator {
         let is_due = match self.replicas[chapter].is_primary() {
             true => self.replicas[chapter].begins_attempts_at(to),
             // A replica repairs the chapter while its primary is away.
-            false => self.merges_attempts(to),
+            false => self.shares_attempts_with(to),
         };
         if is_due {
             self.send_table(chapter, &[to]);
         }
     }
 
-    /// Release 0.5.0 would replace its own attempts with a replica's, although they may be newer.
-    fn merges_attempts(&self, node: NodeId) -> bool {
+    /// Whether this replica sends its attempts to `node`, which merges them with its own.
+    fn shares_attempts_with(&self, node: NodeId) -> bool {
         mutant!(FailoverGetsNoAttemptsFromReplicas, return false);
-        self.streams.get(&node).is_some_and(|it| it.revision >= JOBS_REVISION)
+        self.is_connected(node)
     }
 
     /// Sends all attempts to a node that takes a chapter over, before it gets the answer that it
     /// waits for. It may be a home that has had no replica, or may have been away.
     pub(super) fn offer_attempts(&mut self, to: NodeId, chapter: &Chapter) {
-        let takes_them = self.merges_attempts(to);
+        let takes_them = self.shares_attempts_with(to);
         let replica = self.replicas.get_mut(chapter).filter(|_| takes_them);
         if replica.is_some_and(|it| it.begins_offer_of_attempts(to)) {
             self.send_table(chapter, &[to]);

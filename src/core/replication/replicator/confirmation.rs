@@ -19,7 +19,7 @@ use super::Replicator;
 use super::primaries::has_jobs;
 use super::replica::SavePurpose;
 use crate::chapter::Chapter;
-use crate::frame::{JOBS_REVISION, Payload, SaveAnswer, StatusKind};
+use crate::frame::{Payload, SaveAnswer, StatusKind};
 
 /// What a request waits for.
 #[derive(Debug)]
@@ -57,8 +57,6 @@ pub enum Confirmed {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SaveExchange {
     request: u64,
-    /// The frame that release 0.5.0 must have processed, because it does not answer.
-    frame: u64,
     answer: Option<SaveAnswer>,
 }
 
@@ -123,20 +121,15 @@ impl Replicator {
             if stream.saves.get(chapter).is_some_and(|it| it.request >= first_request) {
                 continue;
             }
-            let takes_requests = stream.revision >= JOBS_REVISION;
             // The answer to this tells of a later term, before the answer to the request arrives.
             self.send_status(now, node, chapter, StatusKind::Ask);
-            if takes_requests {
-                self.send(node, chapter, Payload::SaveRequest(request));
-            }
+            self.send(node, chapter, Payload::SaveRequest(request));
 
-            let frame = self.last_frame(node, &chapter.topic);
             let Some(stream) = self.streams.get_mut(&node) else { continue };
             if !stream.saves.contains_key(chapter) {
                 stream.saves.retain(|known, _| self.replicas.contains_key(known));
             }
-            let exchange = stream.saves.entry(chapter.clone()).or_default();
-            *exchange = SaveExchange { request, frame, ..*exchange };
+            stream.saves.entry(chapter.clone()).or_default().request = request;
         }
     }
 
@@ -188,12 +181,7 @@ impl Replicator {
     fn answer_of(&self, node: NodeId, chapter: &Chapter, first_request: u64) -> Option<SaveAnswer> {
         let stream = self.streams.get(&node)?;
         let exchange = stream.saves.get(chapter).filter(|it| it.request >= first_request)?;
-        if stream.revision >= JOBS_REVISION {
-            return exchange.answer.filter(|answer| answer.request >= first_request);
-        }
-        let assumed =
-            SaveAnswer { request: exchange.request, has_replica: true, has_taken_over: false };
-        (stream.peer_processed >= exchange.frame).then_some(assumed)
+        exchange.answer.filter(|answer| answer.request >= first_request)
     }
 
     pub(super) fn receive_save_answer(

@@ -10,7 +10,7 @@ use grapevine_protocol::Moment;
 
 use super::Replicator;
 use crate::absences::{Absences, TimeAway};
-use crate::frame::{FORGET_AFTER_REVISION, FrameError, NODES_PER_FRAME_MAX, Payload};
+use crate::frame::{FrameError, NODES_PER_FRAME_MAX, Payload};
 use crate::known_nodes::NodeStatus;
 
 /// Most forgotten nodes in the table of known nodes, which each new stream carries whole.
@@ -103,13 +103,11 @@ impl Replicator {
 
     /// Sends all absences. The receiver must have got the table of known nodes before.
     pub(super) fn send_absences(&mut self, to: NodeId) {
-        if self.streams[&to].revision >= FORGET_AFTER_REVISION {
-            // Gossip knows nothing of the nodes that were stopped, or that are forgotten.
-            let own = (self.me, self.epoch, self.config.forget_after);
-            let announced = Vec::from_iter(self.absences.announced().chain([own]));
-            for some in announced.chunks(NODES_PER_FRAME_MAX) {
-                self.send_about_node(to, Payload::ForgetAfter(some.to_vec()));
-            }
+        // Gossip knows nothing of the nodes that were stopped, or that are forgotten.
+        let own = (self.me, self.epoch, self.config.forget_after);
+        let announced = Vec::from_iter(self.absences.announced().chain([own]));
+        for some in announced.chunks(NODES_PER_FRAME_MAX) {
+            self.send_about_node(to, Payload::ForgetAfter(some.to_vec()));
         }
         for some in Vec::from_iter(self.absences.iter()).chunks(NODES_PER_FRAME_MAX) {
             self.send_about_node(to, Payload::Absences(some.to_vec()));

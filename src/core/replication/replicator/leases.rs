@@ -13,7 +13,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use super::Replicator;
 use super::home::about;
 use crate::events::Output;
-use crate::frame::{FrameError, JOBS_REVISION, Payload};
+use crate::frame::{FrameError, Payload};
 
 /// Most leases in one frame. A longer one ends its stream.
 const FRAME_LEASES_MAX: usize = 500;
@@ -96,15 +96,9 @@ impl Replicator {
         if !self.is_connected(to) {
             return;
         }
-        let takes_timestamps = self.streams[&to].revision >= JOBS_REVISION;
         for some in leases.chunks(FRAME_LEASES_MAX) {
             let states = some.iter().map(|lease| (lease.encode(now), lease.timestamp()));
-            let payload = if takes_timestamps {
-                Payload::TimedLeases { channel, leases: states.collect() }
-            } else {
-                Payload::Leases { channel, leases: states.map(|(state, _)| state).collect() }
-            };
-            self.send(to, &about(topic), payload);
+            self.send(to, &about(topic), Payload::Leases { channel, leases: states.collect() });
         }
     }
 

@@ -14,7 +14,7 @@ use grapevine_protocol::Moment;
 use super::Replicator;
 use super::replica::Replica;
 use crate::chapter::Chapter;
-use crate::frame::{FORGET_AFTER_REVISION, FrameError, Payload, RebuildReport};
+use crate::frame::{FrameError, Payload, RebuildReport};
 
 /// Most absent nodes in each list of a report.
 const REBUILT_NODES_MAX: usize = 1024;
@@ -114,7 +114,7 @@ impl Replicator {
     fn send_rebuilds(&mut self, report: &RebuildReport) {
         let mut outdated = Vec::new();
         for (&node, stream) in &mut self.streams {
-            if stream.revision >= FORGET_AFTER_REVISION && stream.sent_rebuilds != *report {
+            if stream.revision > 0 && stream.sent_rebuilds != *report {
                 stream.sent_rebuilds = report.clone();
                 outdated.push(node);
             }

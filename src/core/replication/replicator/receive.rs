@@ -216,7 +216,6 @@ impl Replicator {
             | Payload::DedupIds { .. }
             | Payload::Retries { .. }
             | Payload::Leases { .. }
-            | Payload::TimedLeases { .. }
             | Payload::HasRetained(_)
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
@@ -233,7 +232,9 @@ impl Replicator {
             }
             Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
-            Payload::Bundle(_) | Payload::Unused => return Err(FrameError::OutOfSequence),
+            Payload::Bundle(_) | Payload::Unused | Payload::Removed => {
+                return Err(FrameError::OutOfSequence);
+            }
             about_nodes => self.handle_node_payload(now, from, about_nodes)?,
         }
         Ok(())
@@ -298,10 +299,6 @@ impl Replicator {
                 self.outputs.push_back(Output::AddRetries { topic, retries });
             }
             Payload::Leases { channel, leases } => {
-                let leases = leases.into_iter().map(|lease| (lease, None)).collect();
-                self.receive_leases(now, &topic, channel, leases)?
-            }
-            Payload::TimedLeases { channel, leases } => {
                 self.receive_leases(now, &topic, channel, leases)?
             }
             Payload::HasRetained(has_any) => self.receive_has_retained(from, topic, has_any),

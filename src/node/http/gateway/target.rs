@@ -16,8 +16,8 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Stock nsqds and release 0.3.0 know one spelling of the delay on each route, and ignore the
-    /// other name. So the delay is written that way.
+    /// Stock nsqds know one spelling of the delay on each route, and ignore the other name.
+    /// So the delay is written that way.
     pub(super) fn of(uri: &Uri) -> Result<Self, ApiError> {
         let text = uri.path_and_query().map_or("/", |it| it.as_str()).to_owned();
         let mut target = Self { text, is_delayed_batch: false };

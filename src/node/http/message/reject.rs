@@ -37,7 +37,7 @@ const SEARCH_PERIOD: Duration = Duration::from_millis(100);
 const TIMESTAMPS_WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// With this parameter in place of `id`, a node only lists the timestamps of its running messages
-/// with that id. Release 0.5.0 then refuses the request, and so rejects nothing.
+/// with that id.
 const RUNNING: &str = "running";
 
 pub(super) async fn by_id(node: Arc<Node>, caller: Caller, query: &Query) -> Outcome {

@@ -55,7 +55,7 @@ fn only_closed_segments_are_shared_and_no_backup_holds_another() {
     data_path.mark_format().unwrap();
     back_up(&data_path, || ());
     let backup = back_up(&data_path, || ());
-    assert_eq!(names(&backup), ["backup.json", "format", "importing", "node.id", "topics"]);
+    assert_eq!(names(&backup), ["backup.json", "format", "node.id", "topics"]);
     let topic = backup.join("topics/t.topic");
     let links = Vec::from_iter(names(&topic).iter().map(|it| topic.join(it).metadata().unwrap()));
     assert_eq!(Vec::from_iter(links.iter().map(|it| it.nlink())), [2, 1, 1]);

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, DataPath, DataPathError, DirDisk, Disk, Frame, Journal, Log, LogId, LogOptions, Mode,
-    Position, SavedChannel, SavedTopic, SmallFile, format_1,
+    Batch, DataPath, DataPathError, DirDisk, Disk, Frame, Journal, Log, LogOptions, Mode, Position,
+    SmallFile,
 };
 
 fn temporary() -> tempfile::TempDir {
@@ -37,10 +37,6 @@ fn open_files(below: &Path) -> usize {
     };
     let links = fs::read_dir("/proc/self/fd").expect("Linux");
     links.filter_map(Result::ok).filter(is_below).count()
-}
-
-fn channel() -> SavedChannel {
-    SavedChannel { cursors: [(LogId::OWN, Default::default())].into(), ..Default::default() }
 }
 
 #[test]
@@ -87,10 +83,8 @@ fn topics_and_channels_are_found_again_whatever_their_valid_names() {
         let topic_dir = data_path.topic_dir(topic);
         topic_dir.create(true).unwrap();
         topic_dir.create(false).unwrap();
-        let topic = SavedTopic::default();
-        let channel = channel();
-        let channels = names.map(|name| (name, &channel));
-        format_1::write(&topic_dir.disk(), LogId::OWN, &topic, channels).unwrap();
+        let whole = Frame { created: names.map(str::to_owned).into(), ..Frame::default() };
+        Journal::new(topic_dir.disk()).rewrite(&whole, false).unwrap();
     }
     let topics = dir.path().join("topics");
     fs::create_dir(topics.join("not valid.topic")).unwrap();
