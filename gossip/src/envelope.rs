@@ -32,6 +32,10 @@ pub const WIRE_VERSION: u8 = 4;
 /// about `forget_after`. These go to no member with a lower version, and need no other envelope.
 pub const ANNOUNCEMENTS_VERSION: u8 = 5;
 
+/// The version in a record that has the [bits](crate::id_bits) of its node's message ids. No
+/// envelope has this version.
+pub const ID_BITS_VERSION: u8 = 6;
+
 /// The version in the header of a call to join, and the lowest one that a node opens.
 ///
 /// Gossip has had the same bytes since then, so a node that is too old can be called and named. A

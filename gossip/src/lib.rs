@@ -88,6 +88,7 @@ pub mod config;
 pub mod counters;
 pub mod envelope;
 pub mod framing;
+pub mod id_bits;
 pub mod identity;
 mod keyed;
 pub mod membership;

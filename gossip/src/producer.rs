@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::codec::{Decode, Encode};
-use crate::envelope::Keyring;
+use crate::envelope::{ID_BITS_VERSION, Keyring};
 
 /// Longest text field of a producer, in bytes: a full DNS name is 253, a hostname less.
 pub const PRODUCER_FIELD_BYTES_MAX: usize = 255;
@@ -123,12 +123,28 @@ pub struct ProducerRecord {
     /// Whether the producer only delivers the messages it has, and takes no new ones. Consumers
     /// find it in `/lookup`. Publishers do not find it in `/nodes`.
     pub draining: bool,
-    /// Wall-clock time (ns since 1970) of the registration or of the last change above.
+    /// Wall-clock time (ns since 1970) of the registration or of the last change above. Its lowest
+    /// bits may be the [id bits](Self::id_bits).
     pub last_update_ns: i64,
     /// The keys of its node, if this is the node's own nsqd.
     pub keys: KeyIds,
     /// The newest wire version that its node speaks; 0 if this is not the node's own nsqd.
     pub wire: u8,
+}
+
+// Members of release 0.6.0 relay records, and could not decode a new field. They only show the time
+// in `/debug`, where its last 66 microseconds do not matter. So the id bits travel in their place.
+impl ProducerRecord {
+    /// The lowest 16 bits of the message ids of its node; `None` if the node has announced none.
+    pub fn id_bits(&self) -> Option<u16> {
+        (self.wire >= ID_BITS_VERSION).then_some(self.last_update_ns as u16)
+    }
+
+    /// The same record with these [id bits](Self::id_bits).
+    pub(crate) fn with_id_bits(self, bits: u16) -> Self {
+        let last_update_ns = self.last_update_ns & !i64::from(u16::MAX) | i64::from(bits);
+        Self { last_update_ns, wire: self.wire.max(ID_BITS_VERSION), ..self }
+    }
 }
 
 /// Ids of the keys that a node has: first the one it uses, then the others that it accepts. 0

@@ -20,6 +20,7 @@ use grapevine_clock::unix_seconds;
 use grapevine_config::{Options, TlsRequired};
 use grapevine_executor::Stop;
 use grapevine_gossip::Producer;
+use grapevine_gossip::id_bits::RANDOM_BITS;
 use grapevine_net::task::{self, Tasks};
 use grapevine_process::systemd;
 use grapevine_protocol::VERSION;
@@ -38,7 +39,7 @@ use super::registry::Registry;
 use super::tcp::auth::Authenticator;
 use super::tcp::upgrade::{ServerTls, Tls};
 use super::{forward, http, replication};
-use crate::background::{checkpointer, dead_letters, disk_watch, missed_channels};
+use crate::background::{checkpointer, dead_letters, disk_watch, id_bits, missed_channels};
 use crate::backup;
 use crate::cluster_link::ClusterLink;
 use crate::cluster_link::lookupd::{Lookupds, host_port};
@@ -361,6 +362,7 @@ fn start_tasks(
     }
     tasks.spawn(dead_letters::run(Arc::clone(registry)));
     tasks.spawn(disk_watch::run(Arc::clone(registry)));
+    tasks.spawn(id_bits::run(Arc::clone(registry)));
     tasks.spawn(missed_channels::run(Arc::clone(registry)));
     tasks.spawn(share::run(Arc::clone(registry)));
     let reports = Arc::clone(&node.peer_reports);
@@ -464,11 +466,8 @@ impl Stopping {
 /// above the mark of the last run.
 fn message_ids(data_path: &DataPath, options: &Options) -> std::io::Result<IdSource> {
     let mark = IdSource::load_mark(&data_path.disk())?;
-    let few_bits = match mark {
-        Some(mark) => (mark & 0x3f) as u16,
-        None => rand::random::<u16>() & 0x3f,
-    };
-    let node = (u16::try_from(options.node_id).unwrap_or(0) << 6) | few_bits;
+    let drawn = mark.unwrap_or_else(rand::random) as u16 % (1 << RANDOM_BITS);
+    let node = (u16::try_from(options.node_id).unwrap_or(0) << RANDOM_BITS) | drawn;
     Ok(IdSource::new(node, mark.unwrap_or(0)))
 }
 

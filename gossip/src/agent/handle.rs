@@ -13,6 +13,7 @@ use crate::NodeId;
 use crate::catalogue::{Catalogue, MissedChannel};
 use crate::cluster::{Cluster, ClusterTime};
 use crate::envelope::{KEY_BYTES, Keyring};
+use crate::id_bits::Redraw;
 use crate::identity::ClusterId;
 use crate::membership::Absences;
 use crate::message::Liveness;
@@ -99,6 +100,19 @@ impl Handle {
                 own.set_producer_info(producer);
             }
         });
+    }
+
+    /// See [`Catalogue::redraw_id_bits`].
+    pub fn redraw_id_bits(&self, bits: u16, random: u32) -> Option<Redraw> {
+        self.shared.cluster.lock().catalogue().redraw_id_bits(bits, random)
+    }
+
+    /// Tells the other nodes the bits of this node's message ids, unless its record has them.
+    pub fn announce_id_bits(&self, bits: u16) {
+        let announced = self.shared.cluster.lock().catalogue().announced_id_bits();
+        if announced != Some(bits) {
+            self.write(|own| own.announce_id_bits(bits));
+        }
     }
 
     /// Encrypts gossip and open streams with other keys, if this node was started with keys.

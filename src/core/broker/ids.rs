@@ -1,7 +1,7 @@
 //! Message ids: unique across the cluster and across restarts, increasing within a topic.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
 use grapevine_storage::Disk;
 
@@ -37,7 +37,7 @@ fn ticks_at(wall_ns: i64) -> u64 {
 #[derive(Debug)]
 pub struct IdSource {
     next: AtomicU64,
-    node: u64,
+    node: AtomicU16,
     has_durable_mark: AtomicBool,
 }
 
@@ -49,9 +49,19 @@ impl IdSource {
     pub const fn new(node: u16, floor: u64) -> Self {
         Self {
             next: AtomicU64::new((floor >> NODE_BITS) + 1),
-            node: node as u64,
+            node: AtomicU16::new(node),
             has_durable_mark: AtomicBool::new(false),
         }
+    }
+
+    /// The low bits of new ids, which identify the node.
+    pub fn node_bits(&self) -> u16 {
+        self.node.load(Ordering::Relaxed)
+    }
+
+    /// Changes the low bits of new ids. Ids still grow, because the counter is above these bits.
+    pub fn set_node_bits(&self, node: u16) {
+        self.node.store(node, Ordering::Relaxed);
     }
 
     /// Reserves `count` ids; the first is returned, the others follow in steps of [`Self::STEP`].
@@ -68,7 +78,7 @@ impl IdSource {
                 Ordering::Relaxed,
                 Ordering::Relaxed,
             ) {
-                Ok(_) => return (first << NODE_BITS) | self.node,
+                Ok(_) => return (first << NODE_BITS) | u64::from(self.node_bits()),
                 Err(seen) => next = seen,
             }
         }
@@ -134,7 +144,7 @@ impl IdSource {
 
     /// Every id given out so far is below this.
     pub fn high_water(&self) -> u64 {
-        (self.next.load(Ordering::Relaxed) << NODE_BITS) | self.node
+        (self.next.load(Ordering::Relaxed) << NODE_BITS) | u64::from(self.node_bits())
     }
 }
 
@@ -149,6 +159,15 @@ mod tests {
         let after = ids.reserve(1, EPOCH_UNIX_NS);
         assert_eq!(after, late + 3 * IdSource::STEP);
         assert_eq!(late & 0xffff, 7);
+    }
+
+    #[test]
+    fn ids_grow_even_when_the_node_gets_lower_bits() {
+        let ids = IdSource::new(0xffff, 0);
+        let before = ids.reserve(1, EPOCH_UNIX_NS);
+        ids.set_node_bits(0);
+        assert!(ids.high_water() > before);
+        assert_eq!(ids.reserve(1, EPOCH_UNIX_NS), before + 1);
     }
 
     #[test]

@@ -1,8 +1,10 @@
-//! Regular work on the topics of this node: checkpoints, syncs, dead letters and missed channels.
+//! Regular work on the topics of this node: checkpoints, syncs, dead letters, missed channels and
+//! message ids.
 
 pub(crate) mod checkpointer;
 pub(crate) mod dead_letters;
 pub(crate) mod disk_watch;
+pub(crate) mod id_bits;
 pub(crate) mod missed_channels;
 pub(crate) mod syncer;
 

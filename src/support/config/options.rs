@@ -29,7 +29,7 @@ pub struct Options {
     /// [deprecated] has no effect; use -node-id
     #[arg(long)]
     pub(crate) worker_id: bool,
-    /// number from 0 to 1023 that makes this node's message ids unique
+    /// number from 0 to 1023 that is a part of this node's message ids
     #[arg(long, value_name = "int", default_value_t = hostname_hash(), value_parser = integer)]
     pub node_id: i64,
     /// host:port or unix socket path for NSQ clients; empty disables it

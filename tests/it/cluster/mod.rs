@@ -6,6 +6,7 @@ mod drain_backlog;
 mod forget;
 mod late_channels;
 mod lookupd;
+mod message_ids;
 mod missed_channels;
 mod missed_requests;
 mod names;
