@@ -25,7 +25,7 @@ jobs:
           - platforms selftest report upgrade
           - long
           - mutants
-          - suites busy
+          - suites busy waits
           - power what_if verdicts engines
           - homes limits long_jobs alarms
     uses: ./.github/workflows/nightly-parts.yml
