@@ -116,7 +116,11 @@ def tail_first(world: World) -> None:
     world.until_listed(f"/lookup?topic={TOPIC}", len(world.nodes))
     world.began = now()
     world.at(10)
-    tail = world.spawn("app", world.commands(200)["nsq_tail"](TOPIC, "tail123456#ephemeral", world.lookup_addresses(world.lookups)), "tail")
+    tail = world.spawn(
+        "app",
+        world.commands(200)["nsq_tail"](TOPIC, "tail123456#ephemeral", world.lookup_addresses(world.lookups)),
+        "tail",
+    )
     world.at(18)
     tail.terminate()
     tail.wait(30)
@@ -130,7 +134,7 @@ def partition(world: World) -> None:
     """A quarter of the nodes is cut off from all else for 40 s. After 15 s of that, a new service subscribes."""
     world.boot()
     world.settle()
-    few = world.nodes[-max(1, len(world.nodes) // 4):]
+    few = world.nodes[-max(1, len(world.nodes) // 4) :]
     many = [it for it in world.machines if it not in few]
     world.at(EVENT_AT)
     since = now()
@@ -178,5 +182,3 @@ def max_in_flight_1(world: World) -> None:
     """The consumers leave max_in_flight at the libraries' default of 1, with 8 nodes."""
     world.boot()
     world.settle(max_in_flight=1)
-
-

@@ -116,13 +116,23 @@ class World:
         subprocess.run(["mount", "--bind", str(hosts), "/etc/hosts"], check=True)
         commands = ["link add switch type bridge", "link set switch up"]
         for it in self.machines:
-            commands += [f"netns add {it}", f"link add to-{it} type veth peer name eth0 address {self.mac(it)} netns {it}",
-                         f"link set to-{it} master switch up"]
+            commands += [
+                f"netns add {it}",
+                f"link add to-{it} type veth peer name eth0 address {self.mac(it)} netns {it}",
+                f"link set to-{it} master switch up",
+            ]
         ip(commands)
         for it in self.machines:
             # Fixed neighbours keep the kernel's shared ARP table small, and let `cut` drop packets silently.
-            ip(["link set lo up", f"addr add {self.address(it)}/24 dev eth0", "link set eth0 up",
-                *(self.neighbour(other, self.mac(other)) for other in self.machines if other != it)], *self.enter(it))
+            ip(
+                [
+                    "link set lo up",
+                    f"addr add {self.address(it)}/24 dev eth0",
+                    "link set eth0 up",
+                    *(self.neighbour(other, self.mac(other)) for other in self.machines if other != it),
+                ],
+                *self.enter(it),
+            )
 
     def neighbour(self, machine: str, mac: str) -> str:
         return f"neigh replace {self.address(machine)} lladdr {mac} dev eth0 nud permanent"
@@ -130,7 +140,10 @@ class World:
     def cut(self, some: list[str], others: list[str], heal: bool = False) -> None:
         for here, there in (some, others), (others, some):
             for it in here:
-                ip([self.neighbour(other, self.mac(other) if heal else "02:00:00:00:ff:ff") for other in there], *self.enter(it))
+                ip(
+                    [self.neighbour(other, self.mac(other) if heal else "02:00:00:00:ff:ff") for other in there],
+                    *self.enter(it),
+                )
 
     def on(self, machine: str, work: Callable[[], T]) -> T:
         """Does some work in a thread that is in a machine's network. Sockets stay there."""
@@ -159,8 +172,15 @@ class World:
         named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', machine]
         environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
         with open(self.folder / f"{log}.log", "ab") as file:
-            return subprocess.Popen([*self.enter(machine), *named, *command], stdin=subprocess.DEVNULL, stdout=output or file,
-                                    stderr=file, cwd=self.folder, env=environment, start_new_session=True)
+            return subprocess.Popen(
+                [*self.enter(machine), *named, *command],
+                stdin=subprocess.DEVNULL,
+                stdout=output or file,
+                stderr=file,
+                cwd=self.folder,
+                env=environment,
+                start_new_session=True,
+            )
 
     def start(self, *machines: str) -> None:
         for it in machines:
@@ -168,9 +188,20 @@ class World:
             if it.startswith("l"):
                 command = [f"{self.options.nsq}/nsqlookupd"]
             elif self.system == "NSQ":
-                command = [f"{self.options.nsq}/nsqd", f"-data-path={it}", "-lookupd-tcp-address=l1:4160", "-lookupd-tcp-address=l2:4160"]
+                command = [
+                    f"{self.options.nsq}/nsqd",
+                    f"-data-path={it}",
+                    "-lookupd-tcp-address=l1:4160",
+                    "-lookupd-tcp-address=l2:4160",
+                ]
             else:
-                command = [self.options.grapevine, "nsqd", f"-data-path={it}", f"-gossip-seed-address={'n2' if it != 'n2' else 'n1'}", *self.flags]
+                command = [
+                    self.options.grapevine,
+                    "nsqd",
+                    f"-data-path={it}",
+                    f"-gossip-seed-address={'n2' if it != 'n2' else 'n1'}",
+                    *self.flags,
+                ]
             self.servers[it] = self.spawn(it, command, it)
         for it in machines:
             self.until(partial(self.is_up, it), f"{it} does not start")
@@ -269,12 +300,18 @@ class World:
     def lookup_addresses(self, machines: list[str]) -> list[str]:
         return [f"{it}:4161" for it in machines]
 
-    def consume(self, new: bool = False, count: int | None = None, max_in_flight: int = 200, topic: str = TOPIC) -> None:
+    def consume(
+        self, new: bool = False, count: int | None = None, max_in_flight: int = 200, topic: str = TOPIC
+    ) -> None:
         """Starts the consumers of the usual channels, or those of a new service: all of them, or the first `count`."""
         for name, command in list(self.commands(max_in_flight).items())[:count]:
             name = f"new-{name}" if new else name
-            channel = self.channels.setdefault(f"{topic}/{name}", Channel(name, topic, "new" if new else "", None if new else 0.0))
-            process = self.spawn("app", command(topic, name, self.lookup_addresses(self.lookups)), name, subprocess.PIPE)
+            channel = self.channels.setdefault(
+                f"{topic}/{name}", Channel(name, topic, "new" if new else "", None if new else 0.0)
+            )
+            process = self.spawn(
+                "app", command(topic, name, self.lookup_addresses(self.lookups)), name, subprocess.PIPE
+            )
             channel.processes.append(process)
             threading.Thread(target=self.reader, args=(channel, process), daemon=True).start()
         if new:
@@ -296,7 +333,9 @@ class World:
             time.sleep(1)
 
     def queues(self, node: str) -> list[tuple[str, str]]:
-        topics = (self.get(node, 4151, "/stats?format=json&include_clients=false&include_mem=false") or {}).get("topics") or []
+        topics = (self.get(node, 4151, "/stats?format=json&include_clients=false&include_mem=false") or {}).get(
+            "topics"
+        ) or []
         return [(topic["topic_name"], channel["channel_name"]) for topic in topics for channel in topic["channels"]]
 
     def stop_consumers(self) -> None:
@@ -326,7 +365,11 @@ class World:
 
     def owed(self, channel: Channel) -> dict[str, tuple[str, float]]:
         since = float("inf") if channel.owed_from is None else channel.owed_from
-        return {body: (node, at) for body, (topic, node, at) in list(self.ledger.items()) if topic == channel.topic and at >= since}
+        return {
+            body: (node, at)
+            for body, (topic, node, at) in list(self.ledger.items())
+            if topic == channel.topic and at >= since
+        }
 
     def connections(self, channel: Channel) -> int:
         pid = channel.processes[0].pid
@@ -355,10 +398,18 @@ class World:
         self.silence(*self.machines)
         time.sleep(2)
         channels = list(self.channels.values())
-        while now() < self.began + END_AT and any(it.owed_from is None or self.owed(it).keys() - it.first.keys() for it in channels):
+        while now() < self.began + END_AT and any(
+            it.owed_from is None or self.owed(it).keys() - it.first.keys() for it in channels
+        ):
             time.sleep(1)
         ended, conns = now(), [self.connections(it) for it in channels]
-        places = [(node, it) for node in self.servers if node.startswith("n") for it in channels if self.owed(it).keys() - it.first.keys()]
+        places = [
+            (node, it)
+            for node in self.servers
+            if node.startswith("n")
+            for it in channels
+            if self.owed(it).keys() - it.first.keys()
+        ]
         with ThreadPoolExecutor(64) as threads:
             list(threads.map(lambda place: self.sweep(*place), places))
         rows = []
@@ -366,16 +417,31 @@ class World:
             owed = self.owed(channel)
             if not owed:
                 raise RuntimeError(f"the channel {channel.name} was owed nothing")
-            came = {body: channel.first.get(body, ended) for body in owed if body in channel.first or body in channel.left}
+            came = {
+                body: channel.first.get(body, ended) for body in owed if body in channel.first or body in channel.left
+            }
             waits, lates = [0.0], [0.0]
             for body, at in came.items():
                 node, acknowledged = owed[body]
-                away = sum(max(0.0, min(at, until) - max(acknowledged, since)) for it, since, until in self.outages if it == node)
+                away = sum(
+                    max(0.0, min(at, until) - max(acknowledged, since))
+                    for it, since, until in self.outages
+                    if it == node
+                )
                 waits.append(at - acknowledged)
                 lates.append(at - acknowledged - away)
-            rows.append(Row(situation + (", new channel" if channel.row else ""), self.system, channel.name, len(owed), len(owed) - len(came),
-                            sum(channel.deliveries.values()) - len(channel.deliveries), len(came.keys() - channel.first.keys()),
-                            round(max(waits), 2), round(max(lates), 2), count))
+            rows.append(
+                Row(
+                    situation + (", new channel" if channel.row else ""),
+                    self.system,
+                    channel.name,
+                    len(owed),
+                    len(owed) - len(came),
+                    sum(channel.deliveries.values()) - len(channel.deliveries),
+                    len(came.keys() - channel.first.keys()),
+                    round(max(waits), 2),
+                    round(max(lates), 2),
+                    count,
+                )
+            )
         return rows
-
-
