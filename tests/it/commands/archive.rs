@@ -67,6 +67,8 @@ fn read(folder: &Path) -> BTreeSet<usize> {
 #[track_caller]
 fn archive_and_kill(flags: &[&str]) {
     let node = Nsqd::start(&[]);
+    // Without a policy, the messages of the third kill would wait for a minute.
+    set_policy(&node, "channel = \"*\"\nbackoff = [\"1ms\"]");
     let folder = TempDir::new().expect("temporary folder");
     node.create_channel("t", "nsq_to_file");
     publish_all(&node);

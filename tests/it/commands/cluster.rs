@@ -123,16 +123,21 @@ fn policies_that_drop_messages_are_saved_only_after_a_question() {
     assert_eq!(node.get("/config/policy").text(), limited);
 }
 
-/// Runs `nsq_tail` for one message. Returns its output and its log.
-fn tail(node: &Nsqd, topic: &str) -> (String, String) {
+/// `nsq_tail` for one message.
+fn tail_command(node: &Nsqd, topic: &str) -> std::process::Command {
     let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
     command.args(["nsq_tail", "-n=1", "-topic", topic, "-lookupd-http-address", &node.http()]);
-    let outcome = run_to_exit(command);
+    command
+}
+
+/// Runs that. Returns its output and its log.
+fn tail(node: &Nsqd, topic: &str) -> (String, String) {
+    let outcome = run_to_exit(tail_command(node, topic));
     (outcome.stdout, outcome.stderr)
 }
 
 #[test]
-fn peek_needs_no_channel_and_nsq_tail_warns_before_it_takes_a_backlog() {
+fn peek_needs_no_channel_and_nsq_tail_warns_only_if_it_takes_a_backlog() {
     let node = Nsqd::start(&[]);
     node.post_ok("/mpub?topic=t", b"first\nsecond\nthird");
     assert_says(&node, "peek t", 0, "second");
@@ -140,7 +145,11 @@ fn peek_needs_no_channel_and_nsq_tail_warns_before_it_takes_a_backlog() {
     let page = node.get("/admin/messages/t").text();
     assert!(page.contains("Messages of t") && page.contains("third"), "{page}");
     let (printed, log) = tail(&node, "t");
-    assert_eq!(printed, "first\n");
+    assert!(printed == "first\n" && !log.contains("backlog"), "{printed} {log}");
+
+    let mut command = tail_command(&node, "t");
+    command.arg("-channel=own#ephemeral");
+    let log = run_to_exit(command).stderr;
     assert!(log.contains("a backlog of 3 messages") && log.contains("grapevine peek t"), "{log}");
 }
 

@@ -107,7 +107,6 @@ fn a_deleted_channel_is_deleted_at_the_nsqlookupds_of_a_node() {
 fn watching_a_topic_does_not_take_the_backlog_of_its_first_channel() {
     let node = Nsqd::start(&[]);
     node.post_ok("/mpub?topic=t", b"1\n2\n3");
-    let watched = run(&node, "sub -n=1 t");
-    assert!(watched.code == Some(1) && watched.stderr.contains("grapevine peek t"), "{watched:?}");
+    assert_eq!(run(&node, "sub -n=1 t").stdout, "1\n");
     assert_eq!(run(&node, "sub -n=3 t/c").stdout, "1\n2\n3\n");
 }
