@@ -148,7 +148,10 @@ def partition(world: World) -> None:
 
 @situation
 def minority_lookup(world: World) -> None:
-    """For 40 s, the first lookup address is cut off with one node, but consumers reach all. They are deployed, beside a new service."""
+    """For 40 s, the first lookup address is cut off with one node, but consumers reach all.
+
+    They are deployed in that time, beside a new service.
+    """
     world.boot()
     world.settle()
     few = sorted({world.nodes[0], world.lookups[0]})
