@@ -1,8 +1,8 @@
 //! The topics that this node has known, and no longer knows.
 //!
 //! A library asks for its topic again as soon as a deletion has closed its connection, and then at
-//! each poll. If the answer named a node, as it does for a topic that never existed, that would undo
-//! the deletion. The cluster's settings do not have the deletions at the ports of single nodes.
+//! each poll. If the answer named a node, as it does for a topic that never existed, that would
+//! undo the deletion. The cluster's settings do not have the deletions at single nodes' ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,9 +8,9 @@ const NSQJS: &str = "User-Agent: node-fetch/1.0 (+https://github.com/bitinn/node
 /// The TCP ports that a lookup lists, or `None` for a 404.
 fn look_up(node: &Nsqd, topic: &str, headers: &[&str]) -> Option<Vec<u16>> {
     let path = format!("/lookup?topic={topic}");
-    let answer = request(&node.lookup_http(), "GET", &path, headers, b"").unwrap();
+    let answer = request(&node.lookup_http(), "GET", &path, headers, b"").expect("an answer");
     let producers = answer.json()["producers"].as_array().cloned()?;
-    Some(producers.iter().map(|it| it["tcp_port"].as_u64().unwrap() as u16).collect())
+    Some(producers.iter().map(|it| it["tcp_port"].as_u64().expect("a port") as u16).collect())
 }
 
 #[test]
@@ -23,7 +23,8 @@ fn only_a_library_gets_a_node_and_only_for_a_valid_name_that_is_unknown() {
     assert_eq!(look_up(&node, "t", &[GO_NSQ, "X-NSQ-Only-Looks: true"]), None);
     assert_eq!(look_up(&node, "t$", &[GO_NSQ]), None);
 
-    request(&node.lookup_http(), "POST", "/topic/create?topic=inactive", &[], b"").unwrap();
+    request(&node.lookup_http(), "POST", "/topic/create?topic=inactive", &[], b"")
+        .expect("an answer");
     assert_eq!(look_up(&node, "inactive", &[GO_NSQ]), Some(vec![]));
 }
 
@@ -32,8 +33,8 @@ fn two_services_that_start_first_both_get_the_first_message_of_any_node() {
     let cluster = Cluster::of(3);
     for (node, channel) in cluster.nodes.iter().zip(["archive", "metrics"]) {
         // The second one may find the first one's node already.
-        let listed = look_up(node, "t", &[GO_NSQ]).unwrap();
-        let named = cluster.nodes.iter().find(|it| it.tcp_port() == listed[0]).unwrap();
+        let listed = look_up(node, "t", &[GO_NSQ]).expect("an answer");
+        let named = cluster.nodes.iter().find(|it| it.tcp_port() == listed[0]).expect("a member");
         drop(named.consumer("t", channel, 0));
     }
     cluster.wait_until_agreed();
