@@ -115,7 +115,9 @@ def test_finds_every_node_of_the_topic_by_lookup(tool, cluster, topic):
 def test_waits_for_a_topic_that_does_not_exist_yet(tool, cluster, topic):
     tail = tool("nsq_tail", "-topic=" + topic, "-channel=c", *cluster.consumer_flags)
     wait_until(lambda: "lookup?topic=" + topic in tail.err or tail.err.count("\n") > 1, 5)
-    cluster.spread(topic, "c", nodes=cluster.nodes[1:], bodies=["late"])
+    # A lookup of Grapevine has named a node already, which has the topic too.
+    cluster.nodes[1].create(topic, "c")
+    cluster.nodes[1].publish(topic, "late")
     wait_until(lambda: tail.out == b"late\n", 10)
 
 

@@ -97,11 +97,13 @@ impl Consumer {
         members: Option<Members>,
     ) -> Result<Self, ClientError> {
         let dialer = Dialer::new(subscription.options.clone())?.with_ready_notifications();
-        let lookups: Result<Vec<_>, _> = subscription
-            .lookups
-            .iter()
-            .map(|address| Lookup::new(address, &subscription.options).map(Lookup::of_consumer))
-            .collect();
+        let lookup = |address: &String| {
+            let lookup = Lookup::new(address, &subscription.options)?;
+            // An ephemeral channel only looks, and must not create a topic that was mistyped.
+            Ok(if subscription.channel.is_ephemeral() { lookup } else { lookup.of_consumer() })
+        };
+        let lookups: Result<Vec<_>, ClientError> =
+            subscription.lookups.iter().map(lookup).collect();
         let (stop, is_stopping) = watch::channel(false);
         let flow = Flow::new(&subscription.options);
         let inbox = Arc::new(Inbox::default());
