@@ -10,7 +10,7 @@
 //! | at once, while lookups have listed it for the topic for some seconds | left alone |
 //! | late, or with the first state of its owner's process | missed |
 //! | before, or just after, lookups list it for the topic | missed |
-//! | just after a member has returned, or after others had taken it for dead | missed |
+//! | just before or after a member returns, or others take it for dead | missed |
 //!
 //! In the first row the consumer has chosen its nodes, as the consumer of a shard does. The times
 //! that were judged are stored, so a restart brings neither such a channel nor one that was deleted
@@ -105,6 +105,8 @@ pub(super) struct Creations {
     arrivals: Vec<Arrival>,
     /// These are not stored as judged until the node has acted, so a crash finds them again.
     missed: BTreeMap<Key, TimeRange>,
+    /// The channels that were left alone in the last seconds, each with the moment of that.
+    left_alone: BTreeMap<Key, (TimeRange, Moment)>,
     service: Service,
     /// When this node has registered each of its newest topics.
     new_topics: BTreeMap<Name, Moment>,
@@ -128,6 +130,17 @@ impl Creations {
     /// Notes that a member which was out of reach is back, or that this node is.
     pub(super) const fn note_return(&mut self) {
         self.has_returned = true;
+    }
+
+    /// Counts the channels of the last seconds as missed, because contact has just been restored. A
+    /// third node may have passed one on before this node saw the other side of a partition.
+    fn judge_again(&mut self, now: Moment) {
+        mutant!(IgnoresMissedChannels, return);
+        for (name, (time, at)) in std::mem::take(&mut self.left_alone) {
+            if now.since(at) < FOUND_AFTER {
+                self.missed.entry(name).and_modify(|it| *it = it.joined(time)).or_insert(time);
+            }
+        }
     }
 
     /// Whether each lookup has listed this node for one of its topics for long enough.
@@ -200,6 +213,7 @@ impl Catalogue {
         if !key.channel.is_empty() && key.is_durable() {
             let name = name_of(key);
             self.creations.missed.remove(&name);
+            self.creations.left_alone.remove(&name);
             self.creations.times.note_cleared(&name, now_ns);
         }
     }
@@ -255,14 +269,16 @@ impl Catalogue {
     /// `before`.
     pub(super) fn note_arrivals(&mut self, owner: NodeId, keys: &[Key], before: Option<u64>) {
         let Some(remote) = self.remote_states.get(&owner) else { return };
-        let Creations { times, arrivals, .. } = &mut self.creations;
+        let Creations { times, arrivals, left_alone, .. } = &mut self.creations;
         let is_in_first_state = before.is_none_or(|version| version == 0);
         for key in keys.iter().filter(|key| !key.channel.is_empty() && key.is_durable()) {
             let Some(value) = remote.node_state.get(key) else { continue };
             let untimed = || times.was_created_alone(&key.topic).then_some(LONG_AGO);
             let Some(created_at) = value.time().or_else(untimed) else { continue };
             let name = name_of(key);
-            if times.is_new(&name, created_at) {
+            // A third node may have passed it on just before its owner's first state.
+            let is_in_doubt = is_in_first_state && left_alone.contains_key(&name);
+            if is_in_doubt || times.is_new(&name, created_at) {
                 arrivals.push(Arrival { name, created_at, is_in_first_state });
             }
         }
@@ -272,6 +288,7 @@ impl Catalogue {
     pub(crate) fn review_arrivals(&mut self, now: ClusterTime) {
         if std::mem::take(&mut self.creations.has_returned) {
             self.creations.returned_at = Some(now.at);
+            self.creations.judge_again(now.at);
         }
         for arrival in std::mem::take(&mut self.creations.arrivals) {
             let time = TimeRange::at(arrival.created_at);
@@ -281,6 +298,7 @@ impl Catalogue {
                 self.creations.missed.insert(arrival.name, time);
             } else {
                 self.creations.times.note_judged(&arrival.name, time);
+                self.creations.left_alone.entry(arrival.name).or_insert((time, now.at));
             }
         }
     }
@@ -299,6 +317,7 @@ impl Catalogue {
     /// The periodic work: forgets what is no longer needed.
     pub(crate) fn collect_creations(&mut self, now: ClusterTime) {
         let creations = &mut self.creations;
+        creations.left_alone.retain(|_, (_, at)| now.at.since(*at) < FOUND_AFTER);
         creations.new_topics.retain(|_, at| now.at.since(*at) < FOUND_AFTER);
         if creations.joined_at.is_some_and(|at| now.at.since(at) >= FIRST_CONTACT_TAKES) {
             creations.times.forget_created_alone();

@@ -114,6 +114,11 @@ impl Rules {
         self.max_bytes.is_some() || self.max_messages.is_some() || self.message_ttl.is_some()
     }
 
+    /// Whether the queue may drop waiting messages.
+    pub fn drops(&self) -> bool {
+        self.message_ttl.is_some() || self.overflow == Some(Overflow::DropOldest)
+    }
+
     /// Whether the queue refuses publishes when it is full.
     pub(crate) fn rejects(&self) -> bool {
         (self.max_bytes.is_some() || self.max_messages.is_some())
@@ -197,7 +202,7 @@ impl Policies {
     /// Whether `message_ttl` or `drop_oldest` may drop messages of a topic, in any channel.
     pub fn may_drop(&self, topic: &str) -> bool {
         let mut rules = self.0.iter().filter(|it| it.topic.fits(topic)).map(|it| &it.rules);
-        rules.any(|it| it.message_ttl.is_some() || it.overflow == Some(Overflow::DropOldest))
+        rules.any(Rules::drops)
     }
 
     /// Whether a topic, or a channel that it may get, has a limit or a `message_ttl`.

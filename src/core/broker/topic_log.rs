@@ -43,7 +43,7 @@ pub(crate) struct TopicLog<D: Disk> {
     pub(crate) records: Log<D>,
     /// Channels may read up to here. A new channel begins here.
     pub(crate) high_watermark: Position,
-    /// A request has dropped the backlog up to here. No late channel begins earlier.
+    /// The backlog was dropped on request, or exported, up to here. No late channel begins earlier.
     pub(crate) emptied_until: Position,
     /// Deferred publishes at or above `high_watermark`.
     pub(crate) deferred: Vec<DeferredPublish>,

@@ -132,6 +132,18 @@ fn a_channel_is_missed_whenever_a_consumer_may_not_have_found_the_node() {
 }
 
 #[test]
+fn a_channel_is_missed_if_contact_is_restored_just_after_it_has_come() {
+    for (seconds, expected) in [(1, &["c"][..]), (4, &[])] {
+        let mut node = Node::settled();
+        node.hear_at_once("c");
+        node.wait(seconds);
+        node.catalogue.note_renewal();
+        node.catalogue.review_arrivals(node.now);
+        assert_eq!(node.take_missed(), expected);
+    }
+}
+
+#[test]
 fn a_missed_channel_is_found_again_after_a_crash_unless_it_was_settled() {
     let mut node = Node::settled();
     let created_at = node.now.wall_ns - 2 * SECOND;

@@ -292,7 +292,8 @@ impl<D: Disk> Topic<D> {
         let mut backlog_from = None;
         match export.messages() {
             Messages::Backlog(copy) => {
-                self.drop_backlog(LogId::OWN, copy.range().end);
+                // A late channel gets the copies, so it must not get the originals as well.
+                self.empty_backlog_until(LogId::OWN, copy.range().end);
                 backlog_from = Some(Position::default());
                 let own = &mut self.logs.own;
                 if own.retention.from.is_some_and(|from| from >= copy.range().start) {

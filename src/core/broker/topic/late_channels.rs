@@ -24,9 +24,12 @@ use crate::{Coverage, Seek, Target};
 /// A late channel gets no older message. That limits what a wrong clock adds to it.
 pub const CATCH_UP_MAX: Duration = Duration::from_secs(3600);
 
-/// A channel that comes within this time is not late, and begins as any other. Clocks may differ by
-/// that much, and no channel is promised the messages of its first second.
-const PROMPT_NS: i64 = 1_000_000_000;
+/// A channel that comes within this time is not late, and begins as any other. It is promised no
+/// message of its first second, and the clocks of two nodes may differ by the rest of that.
+const PROMPT_NS: i64 = 200_000_000;
+
+/// Two times of creation that are closer than this may be those of one consumer at two nodes.
+const SAME_SUBSCRIPTION_NS: i64 = 1_000_000_000;
 
 /// Most messages of a gap that a channel gets. Each takes memory until it is finished.
 const GAP_MESSAGES_MAX: usize = 1 << 20;
@@ -104,11 +107,16 @@ impl<D: Disk> Topic<D> {
         let from = self.first_released_since(LogId::OWN, since, now)?;
         if is_new {
             self.begin_earlier(&channel.name, from, wakes);
-            self.replay_chapters(&channel.name, since, now, wakes)
-        } else {
-            let until = self.end_of_gap(channel, now)?;
-            self.fill_gap(&channel.name, from..until, now, wakes)
+            return self.replay_chapters(&channel.name, since, now, wakes);
         }
+
+        // The messages of a gap would come after newer ones, and no limit drops pending messages.
+        let rules = self.channels[&channel.name].rules();
+        if rules.in_order == Some(true) || rules.drops() {
+            return Ok(());
+        }
+        let until = self.end_of_gap(channel, now)?;
+        self.fill_gap(&channel.name, from..until, now, wakes)
     }
 
     /// The position of the first message in a log that was published at `since` or later, and that
@@ -181,7 +189,7 @@ impl<D: Disk> Topic<D> {
         let first_unfinished = channel.floor(LogId::OWN, next);
         let began_at = match (channel.began_at(), late.created_here_at) {
             (Some(position), _) => position,
-            (None, Some(time)) if time.saturating_sub(late.since) > PROMPT_NS => {
+            (None, Some(time)) if time.saturating_sub(late.since) > SAME_SUBSCRIPTION_NS => {
                 self.first_released_since(LogId::OWN, time, now)?
             }
             (None, _) => Position::default(),

@@ -91,7 +91,7 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Drops the backlog of a log up to `to` on request, so that no late channel gets it either.
+    /// Drops the backlog of a log up to `to`, so that no late channel gets it either.
     pub(crate) fn empty_backlog_until(&mut self, id: LogId, to: Position) {
         if let Some(log) = self.logs.get_mut(id).filter(|log| log.high_watermark < to) {
             log.emptied_until = to;

@@ -1,10 +1,12 @@
+use std::sync::Arc;
+
 use grapevine_storage::{Batch, MemoryDisk};
 
 use super::*;
 use crate::edge_tests::{
     BY, MINUTE, NOW, channel, consumer, drain, free, later, publish_at, recover, topic_named,
 };
-use crate::{HoldReview, IdSource};
+use crate::{Fields, HoldReview, IdSource, Pattern, Policies, Policy, Rules};
 
 fn second(number: u64) -> Now {
     later(NOW, Duration::from_secs(number))
@@ -114,6 +116,7 @@ fn without_a_hold_it_gets_what_the_last_file_has() {
 fn it_gets_nothing_from_before_the_limit_and_a_prompt_one_nothing_at_all() {
     let mut bench = Bench::holding();
     bench.run_until(10);
+    bench.seconds = 9;
     bench.add(&[late("prompt", 9)]);
     bench.seconds = CATCH_UP_MAX.as_secs() + 7;
     bench.add(&[late("ancient", 0)]);
@@ -166,6 +169,23 @@ fn a_channel_that_has_had_the_backlog_or_was_emptied_has_no_gap() {
     bench.topic.empty_channel("emptied", &mut Wakes::default());
     bench.add(&[late("first", 0), late("emptied", 0)]);
     assert_eq!((bench.take("first"), bench.take("emptied")), (vec![], vec![]));
+}
+
+#[test]
+fn a_channel_whose_policy_orders_or_drops_messages_gets_no_gap() {
+    for rules in [
+        Rules { in_order: Some(true), ..Rules::default() },
+        Rules { message_ttl: Some(MINUTE), ..Rules::default() },
+    ] {
+        let mut bench = Bench::holding();
+        bench.run_until(5);
+        let policy =
+            Policy { topic: Pattern::any(), channel: None, rules, fields: Fields::default() };
+        bench.topic.set_policies(&Arc::new(Policies::new(vec![policy])));
+        channel(&mut bench.topic, "new");
+        bench.add(&[late("new", 0)]);
+        assert!(bench.take("new").is_empty(), "{rules:?}");
+    }
 }
 
 #[test]
