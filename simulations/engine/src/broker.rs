@@ -15,6 +15,7 @@
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
 //! | `jobs` | jobs that fail and channels with limits, for the rules J1 to J5 |
+//! | `promises`, `crash_loops` | with `services`: what new channels must get, and the rule J6 |
 //! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
 //! | `place` | a topic at a node, and a subscription to one of its channels |
 //! | `replication`, `streams` | with `replicas`: the rules R1 to R14, and the brokers' streams |
@@ -34,6 +35,7 @@
 pub(crate) mod absences;
 pub(crate) mod clients;
 mod counters;
+mod crash_loops;
 pub(crate) mod disk_space;
 pub(crate) mod forwarding;
 pub(crate) mod gateways;
@@ -49,6 +51,7 @@ mod place;
 pub(crate) mod policies;
 pub(crate) mod procedures;
 pub(crate) mod process;
+pub(crate) mod promises;
 pub(crate) mod publishers;
 pub(crate) mod redundancy;
 pub(crate) mod replays;
@@ -77,6 +80,7 @@ use crate::rng::Domain;
 use absences::Absences;
 use clients::{Clients, Consumer};
 use counters::Counters;
+use crash_loops::CrashLoops;
 use disk_space::DiskSpace;
 use forwarding::Forwarding;
 use gateways::Gateways;
@@ -88,6 +92,7 @@ use observer::Observer;
 pub(crate) use place::{LocalTopic, Subscription};
 use procedures::Operator;
 use process::Process;
+use promises::Promises;
 use publishers::Publishers;
 use redundancy::Redundancy;
 use replays::ReplayLedger;
@@ -167,9 +172,36 @@ pub(crate) struct Host {
     pub(crate) answers_received: Vec<(Chapter, streams::FinishedRanges)>,
 }
 
+impl Host {
+    fn new(plan: &Plan, broker: &BrokerPlan, index: usize, rng: Domain) -> Self {
+        let goes_back = plan.faults.iter().any(|timed| {
+            matches!(timed.fault, Fault::Crash { disk: DiskFate::Old(_), node, .. }
+                if node == index)
+        });
+        let has_jumps = plan.faults.iter().any(|timed| {
+            matches!(timed.fault, Fault::Clock { node, wall_jump_ms, .. }
+                if node == index && wall_jump_ms != 0)
+        });
+        let mut store = Store::new(goes_back);
+        if broker.replays.disk_size > 0 {
+            let share = 0.5 + 0.5 * rng.draw(&[DISK_SIZE, index as u64]).unit(0);
+            let size = broker.replays.disk_size as f64 * share;
+            store.set_space(Some(DiskSpace::new(size as u64)));
+        }
+        Self { store, has_jumps, ..Self::default() }
+    }
+
+    /// Whether its port takes connections. That of a frozen process does.
+    pub(crate) fn listens(&self) -> bool {
+        self.process.as_ref().is_some_and(|it| !it.is_exiting) && self.leaving != Leaving::Stops
+    }
+}
+
 /// What a broker tells its node's gossip about a topic or a channel.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NameChange {
+    /// A subscription is about to create the channel.
+    Subscribed,
     Created,
     Deleted,
     /// The node no longer keeps the name for the cluster.
@@ -190,6 +222,8 @@ pub(crate) struct Brokers {
     pub(crate) gateways: Gateways,
     pub(crate) ledger: Ledger,
     pub(crate) jobs: JobLedger,
+    pub(crate) promises: Promises,
+    pub(crate) crash_loops: CrashLoops,
     /// Set in a run with `everything`.
     pub(crate) workers: Option<workers::WorkerLedger>,
     /// The retry or the cancellation that its operator waits for.
@@ -240,23 +274,6 @@ impl Brokers {
     pub(crate) fn new(plan: &Plan) -> Option<Box<Self>> {
         let broker = plan.broker.clone()?;
         let rng = Domain::new(plan.seed, "broker");
-        let host = |index: usize| {
-            let goes_back = plan.faults.iter().any(|timed| {
-                matches!(timed.fault, Fault::Crash { disk: DiskFate::Old(_), node, .. }
-                    if node == index)
-            });
-            let has_jumps = plan.faults.iter().any(|timed| {
-                matches!(timed.fault, Fault::Clock { node, wall_jump_ms, .. }
-                    if node == index && wall_jump_ms != 0)
-            });
-            let mut store = Store::new(goes_back);
-            if broker.replays.disk_size > 0 {
-                let share = 0.5 + 0.5 * rng.draw(&[DISK_SIZE, index as u64]).unit(0);
-                let size = broker.replays.disk_size as f64 * share;
-                store.set_space(Some(DiskSpace::new(size as u64)));
-            }
-            Host { store, has_jumps, ..Host::default() }
-        };
         let deployment = broker.deployment.as_ref();
         let topics = deployment.map_or(plan.topics, |it| it.topics.len());
         let topics = u32::try_from(topics).unwrap_or(u32::MAX).max(1);
@@ -267,11 +284,13 @@ impl Brokers {
         let is_never_calm = broker.procedures || has_bad_links;
         Some(Box::new(Self {
             topics,
-            hosts: (0..plan.nodes).map(host).collect(),
+            hosts: (0..plan.nodes).map(|index| Host::new(plan, &broker, index, rng)).collect(),
             clients: clients(topics, plan.nodes, &broker, rng),
             gateways: Gateways::default(),
             ledger: Ledger::new(rules.max_attempts),
             jobs: JobLedger::default(),
+            promises: Promises::default(),
+            crash_loops: CrashLoops::default(),
             replica_ledger: ReplicaLedger::default(),
             home_ledger: HomeLedger::default(),
             absences: Absences::default(),
@@ -350,7 +369,9 @@ impl Brokers {
         let first = Domain::new(self.seed, "broker topics").draw(&[u64::from(topic)]);
         let is_first = first.pick(0, self.hosts.len()) == node;
         let share = if is_first { 0.0 } else { draw.unit(0) * LAST_OPENING };
-        (self.open_by as f64 * share) as u64
+        // Some services start before their topic.
+        let least = if self.plan.has_services() { first.unit(1) * LAST_FIRST_OPENING } else { 0.0 };
+        (self.open_by as f64 * share.max(least)) as u64
     }
 
     /// The rules that can be checked at a node. Rules about age are left out if the node's wall
@@ -366,6 +387,9 @@ impl Brokers {
 /// The latest start of a topic, as a share of the time with faults.
 const LAST_OPENING: f64 = 0.9;
 
+/// With services, the same for the first node of a topic.
+const LAST_FIRST_OPENING: f64 = 0.2;
+
 /// Highest RDY of a consumer.
 pub(crate) const RDY_MAX: usize = 8;
 
@@ -377,8 +401,10 @@ pub(crate) fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain)
     for topic in 0..topics {
         let deployment = plan.deployment.as_ref().filter(|_| plan.everything.is_none());
         let named = deployment.map(|it| &it.topics[topic as usize]);
-        let channels =
-            named.map_or(plan.channels + plan.replays.late_channels, |it| it.channels.len());
+        // All nodes begin with the other channels of `everything`.
+        let new_service = usize::from(plan.everything.is_some() && plan.has_services());
+        let channels = plan.channels + plan.replays.late_channels + new_service;
+        let channels = named.map_or(channels, |it| it.channels.len());
         let is_at_each_gateway = named.is_some() && plan.gateway;
         let consumers = if is_at_each_gateway { plan.consumers * nodes } else { plan.consumers };
         for channel in 0..u32::try_from(channels).unwrap_or(u32::MAX) {
@@ -422,6 +448,8 @@ pub(crate) const SEEK: u64 = 15;
 pub(crate) const LATE_CHANNEL: u64 = 16;
 const DISK_SIZE: u64 = 17;
 pub(crate) const STOCK: u64 = 18;
+pub(crate) const SERVICE: u64 = 19;
+pub(crate) const TAIL: u64 = 20;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

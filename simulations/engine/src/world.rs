@@ -375,6 +375,7 @@ impl<'r> World<'r> {
     /// Follows each call of a core: checks its state, carries out its outputs, and sets its next
     /// timer.
     fn take_outputs(&mut self, index: usize, cause: Cause) -> Result<(), Violation> {
+        self.notice_missed_channels(index);
         let now = self.moment();
         let Some(cluster) = self.nodes[index].cluster.as_mut() else { return Ok(()) };
         let touched = cluster.take_touched();

@@ -56,6 +56,7 @@ fn stock_consumers(table: &Key<'_>, version: u32) -> Option<StockConsumers> {
         poll,
         max_in_flight: (max_in_flight > 0).then_some(max_in_flight),
         fixed: table.or("fixed_consumers", 0.0),
+        has_services: table.get("services").flag().unwrap_or(false),
     })
 }
 

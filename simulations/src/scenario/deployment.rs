@@ -11,7 +11,7 @@ use super::nodes::NodeSet;
 use crate::plan::{BrokerPlan, Deployment, Durability, Everything, NamedTopic, NodeSettings};
 
 /// The keys of the random load, with what takes their place.
-const OF_RANDOM_LOAD: [(&str, &str); 22] = [
+const OF_RANDOM_LOAD: [(&str, &str); 23] = [
     ("everything", "it draws a topic and its policies itself"),
     ("publish", "give each topic a rate"),
     ("channels", "name the channels of each topic"),
@@ -32,6 +32,7 @@ const OF_RANDOM_LOAD: [(&str, &str); 22] = [
     ("max_rate", "their deliveries are not paced"),
     ("max_in_flight", "their deliveries are not paced"),
     ("fixed_consumers", "their consumers ask a lookup"),
+    ("services", "their consumers run from the start"),
     ("safety", "set min_replicas"),
     ("hands_over", "draining nodes always hand them over"),
 ];

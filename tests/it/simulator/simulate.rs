@@ -264,7 +264,9 @@ fn a_swarm_comes_to_the_same_digest_whatever_the_threads_and_the_surroundings() 
 fn a_swarm_runs_each_of_its_seeds() {
     let dir = TempDir::new().unwrap();
     let words = ["swarm", "partition-5", "--seeds", "0..2", "--check", "twice=1.0", "--json"];
-    let swarm = json(&simulate(dir.path(), &words));
+    // Four whole runs take too long without optimisation.
+    let short = ["--set", "fault.0.for=3s", "--set", "run.heal=13s"];
+    let swarm = json(&simulate(dir.path(), &[&words[..], &short].concat()));
     assert_eq!(swarm["repeated"], 2, "{swarm}");
     assert_eq!(swarm["mismatches"], 0, "{swarm}");
     assert_eq!(swarm["verdict"], "pass", "{swarm}");

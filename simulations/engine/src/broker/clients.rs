@@ -5,6 +5,7 @@ pub(crate) mod library;
 use std::collections::BTreeMap;
 
 use self::library::ReadyCounts;
+use super::Subscription;
 use super::process::Answer;
 
 /// One consumer of one channel. It asks `/lookup` and connects to every listed node. With gateways
@@ -27,6 +28,12 @@ pub(crate) struct StockClient {
     pub(crate) ready: ReadyCounts,
     /// The nodes that it dials, each with the number of its machine. `None`: it asks `/lookup`.
     pub(crate) addresses: Option<BTreeMap<usize, u32>>,
+    /// Until then (ns of the run), each message crashes it.
+    pub(crate) crashes_until: u64,
+    /// The numbers of the messages with which it is about to crash.
+    pub(crate) fatal_messages: Vec<(Subscription, u64)>,
+    /// Whether it has crashed, and waits for its restart.
+    pub(crate) is_down: bool,
 }
 
 /// A consumer's connection to one node.

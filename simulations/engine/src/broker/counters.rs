@@ -29,6 +29,9 @@ pub(crate) struct Counters {
     /// Deliveries that a client library has finished unseen, because of their attempts.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) given_up: u64,
+    /// Messages that a new channel has got, although their node had stored them without it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) caught_up: u64,
     pub(crate) connections: u64,
 }
 

@@ -17,6 +17,7 @@ use crate::oracle::Rule;
 use crate::outcome::Violation;
 
 mod faults;
+mod late_channels;
 mod order;
 mod policies;
 mod replicated;
@@ -24,6 +25,7 @@ mod rules;
 mod settle;
 
 pub(crate) use faults::Survival;
+pub(crate) use late_channels::CatchUp;
 pub(crate) use replicated::Deliveries;
 pub(crate) use settle::Left;
 
@@ -98,6 +100,10 @@ pub(super) struct Message {
     pub(super) may_be_gone: bool,
     /// Any channel has delivered it. Its entries forget that when lost power takes their channels.
     pub(super) was_delivered: bool,
+    /// Its topic had no channel when it was stored.
+    pub(super) was_backlog: bool,
+    /// The channels that have got it only when they caught up.
+    pub(super) came_late: BTreeSet<u32>,
     pub(super) entries: BTreeMap<u32, ChannelEntry>,
 }
 
@@ -107,6 +113,8 @@ pub(super) struct TopicLedger {
     pub(super) channels: BTreeSet<u32>,
     /// Channels in the last checkpoint.
     pub(super) saved_channels: BTreeSet<u32>,
+    /// Channels that the present process has found at its start.
+    pub(super) loaded_channels: BTreeSet<u32>,
     /// Whether a checkpoint has the topic.
     pub(super) is_saved: bool,
     pub(super) messages: BTreeMap<u64, Message>,
@@ -182,10 +190,12 @@ impl Ledger {
             let entries =
                 ledger.channels.iter().map(|&channel| (channel, ChannelEntry::new(0, due)));
             let entries = entries.collect();
-            let message = Message { deliver_at, is_written, entries, ..Message::default() };
+            let was_backlog = ledger.channels.is_empty();
+            let message =
+                Message { deliver_at, is_written, was_backlog, entries, ..Message::default() };
             ledger.messages.insert(number, message);
             ledger.open.insert(number);
-            if ledger.channels.is_empty() {
+            if was_backlog {
                 ledger.unassigned.push(number);
             }
             self.local_topics.insert(number, local);

@@ -254,6 +254,10 @@ impl Observer {
         }
     }
 
+    pub(crate) fn is_acknowledged(&self, number: u64) -> bool {
+        self.indexes.get(&number).is_some_and(|it| self.messages[*it].acknowledged_at.is_some())
+    }
+
     /// Notes that a publisher has got an error.
     pub(crate) fn refused(&mut self, number: u64, now: u64) {
         if let Some(message) = self.unacknowledged(number, now) {

@@ -144,6 +144,17 @@ impl Process {
         all
     }
 
+    /// The same for one channel.
+    pub(crate) fn unfinished_in(
+        &self,
+        topic: u32,
+        channel: u32,
+        now: Now,
+    ) -> io::Result<BTreeSet<u64>> {
+        let topic = self.topic(topic).ok_or(io::ErrorKind::NotFound)?;
+        left(&mut topic.lock(), Some(channel), now)
+    }
+
     /// Drops messages that are too old or too many.
     pub(crate) fn drop_excess(&mut self, topic: u32, now: Now) {
         if let Some(hosted) = self.topics.get(&topic) {

@@ -22,9 +22,11 @@ use replication::Replication;
 
 mod consumers;
 mod files;
+mod late_channels;
 mod machine;
 mod options;
 pub(crate) mod replication;
+mod tails;
 mod topic;
 
 use consumers::Woken;
@@ -76,6 +78,14 @@ pub(crate) struct Process {
     pub(crate) is_synced: bool,
     /// `--init-grace` is over.
     pub(crate) is_grace_over: bool,
+    /// The topics that it has created before the cluster answered.
+    pub(crate) topics_before_contact: Vec<u32>,
+    /// When (ns of the run) each of them must have a channel that the cluster knew.
+    pub(crate) channels_due: Vec<(u64, u32, u32)>,
+    /// Whether an event will take the channels that it has missed.
+    pub(crate) awaits_missed_channels: bool,
+    /// Whether it has asked all members for their settings.
+    pub(crate) has_exchanged_settings: bool,
     /// The process is stopping and accepts nothing more.
     pub(crate) is_exiting: bool,
     /// The process is killed when it has written the state of a chapter.
@@ -137,6 +147,10 @@ impl Process {
             waiting_requests: Vec::new(),
             is_synced: false,
             is_grace_over: false,
+            topics_before_contact: Vec::new(),
+            channels_due: Vec::new(),
+            awaits_missed_channels: false,
+            has_exchanged_settings: false,
             is_exiting: false,
             is_being_killed: false,
             armed_at: u64::MAX,
@@ -181,6 +195,7 @@ impl Process {
         self.armed_at = u64::MAX;
         self.is_synced = later.is_synced;
         self.is_grace_over = later.is_grace_over;
+        self.awaits_missed_channels = later.awaits_missed_channels;
         self.waiting_requests.clear();
     }
 

@@ -16,7 +16,7 @@ pub(crate) const SKEW_NS_MAX: u64 = 250_000_000;
 
 /// For how long after a request its nodes may drop new messages, in ns. A real node answers only
 /// then, or when all have applied it.
-const UNANSWERED_NS: u64 = grapevine_executor::DROP_WAIT.as_nanos() as u64;
+pub(crate) const UNANSWERED_NS: u64 = grapevine_executor::DROP_WAIT.as_nanos() as u64;
 
 /// One request.
 #[derive(Clone, Copy, Debug)]

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use grapevine_broker::{DeadLetter, DeadReason, Overflow, Rules};
+use grapevine_broker::{DeadLetter, DeadReason, Rules};
 
 pub(crate) use self::changes::ChangedJob;
 use self::changes::STAYS_CANCELLED;
@@ -138,7 +138,7 @@ impl WorkerLedger {
         Self {
             channels,
             policies: vec![rules],
-            times_without_drops: Vec::from_iter((!drops(&rules)).then_some(0..u64::MAX)),
+            times_without_drops: Vec::from_iter((!rules.drops()).then_some(0..u64::MAX)),
             messages: BTreeMap::new(),
             jobs: BTreeMap::new(),
             running: Vec::new(),
@@ -174,7 +174,7 @@ impl WorkerLedger {
         if let Some(last) = self.times_without_drops.last_mut() {
             last.end = last.end.min(now);
         }
-        if !drops(&rules) {
+        if !rules.drops() {
             self.times_without_drops.push(now..u64::MAX);
         }
         self.policies.push(rules);
@@ -427,6 +427,11 @@ impl WorkerLedger {
         lost
     }
 
+    /// The rules that any node may follow.
+    pub(crate) fn policies(&self) -> &[Rules] {
+        &self.policies
+    }
+
     /// Whether an operator may have dropped a job.
     pub(crate) fn may_be_dropped_on_request(&self, number: u64, channel: u32) -> bool {
         let returned_at = self.jobs.get(&(number, channel)).and_then(|job| job.returned_at);
@@ -458,14 +463,10 @@ impl WorkerLedger {
                 && !is_unknown
                 && (keeps_replays || !job.histories[id].began_in_replay)
         };
-        self.policies.iter().any(drops)
+        self.policies.iter().any(Rules::drops)
             && job.returned_at.is_none()
             && !job.requeues.iter().any(is_remembered)
     }
-}
-
-fn drops(rules: &Rules) -> bool {
-    rules.message_ttl.is_some() || rules.overflow == Some(Overflow::DropOldest)
 }
 
 fn early_by(ns: u64) -> String {

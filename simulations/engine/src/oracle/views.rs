@@ -242,7 +242,9 @@ impl Views {
             let value = touch.after.as_ref().and_then(|entry| entry.value.as_ref());
             let Some(Value::Registered { tombstoned_at_ns: Some(_) }) = value else { continue };
             let topic = touch.key.topic.to_string();
-            if self.has_clones || self.hidden.contains(&(node, topic.clone())) {
+            // The time of a channel is that of its creation.
+            let is_channel = !touch.key.channel.is_empty();
+            if is_channel || self.has_clones || self.hidden.contains(&(node, topic.clone())) {
                 continue;
             }
             return Err(violation("V2", "hidden-unasked", node, format!("topic={topic}")));

@@ -151,8 +151,8 @@ pub struct BrokerPlan {
     /// Whether consumers connect to a gateway, instead of to each node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub gateway: bool,
-    /// `None`: consumers use gateways, or are fast ones. These poll within seconds, call a lost node
-    /// again at once, and have RDY at each node.
+    /// `None`: consumers use gateways, or are fast ones. These poll within seconds, call a lost
+    /// node again at once, and have RDY at each node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stock: Option<StockConsumers>,
     /// How long publishers go on after the healing.
@@ -220,6 +220,11 @@ impl BrokerPlan {
     /// Whether the scenario names its topics. `everything` draws one instead.
     pub const fn has_users_topics(&self) -> bool {
         self.deployment.is_some() && self.everything.is_none()
+    }
+
+    /// Whether channels begin in the middle of the run, with the first subscription of a service.
+    pub(crate) fn has_services(&self) -> bool {
+        self.stock.is_some_and(|stock| stock.has_services)
     }
 
     /// Whether the nodes look for the homes of their topics.

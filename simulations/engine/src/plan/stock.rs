@@ -19,4 +19,8 @@ pub struct StockConsumers {
     /// Share of the consumers that dial fixed addresses, and ask no lookup.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub fixed: f64,
+    /// Whether the consumers of each channel start at any moment, some of them in a crash loop, and
+    /// operators look at topics with `nsq_tail`.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub has_services: bool,
 }

@@ -36,31 +36,29 @@ mod leases;
 mod legs;
 mod lost_members;
 mod messages;
+mod missed_channels;
 mod named;
 mod new_queues;
 mod operators;
 mod order;
 mod policies;
 mod procedures;
+mod promises;
 mod publishers;
 mod removals;
 mod replays;
 mod replication;
 mod replication_checks;
 mod results;
+mod services;
 mod settings;
 mod sickness;
 mod stock_consumers;
 mod stops;
 mod streams;
 mod syncs;
+mod tails;
 mod year;
-
-/// Moves a broker's clock into the years in which message ids follow it, as they do at real nodes.
-/// After lost power nothing else keeps new ids apart from those in chapters that the topic still
-/// waits for. Without replicas the clock stays earlier, so that runs depend on the saved
-/// highest id.
-const WALL_SHIFT_NS: i64 = 100_000_000 * 1_000_000_000;
 
 /// Most messages in one publish.
 const BATCH_MAX: u64 = 4;
@@ -132,6 +130,10 @@ impl World<'_> {
             let channel = channel.map(names::channel);
             let channel = channel.as_deref();
             self.local(node, |registrar| match change {
+                NameChange::Subscribed => {
+                    registrar.own.expect_subscribed_channel(&topic, channel.unwrap_or_default())
+                }
+                NameChange::Created if channel.is_none() => registrar.register_new_topic(&topic),
                 NameChange::Created => registrar.register(ProducerId::NSQD, &topic, channel),
                 NameChange::Deleted => registrar.delete(&topic, channel),
                 NameChange::Forgotten => registrar.own.forget_name(&topic, channel),
@@ -155,15 +157,13 @@ impl World<'_> {
 
     fn handle_broker(&mut self, b: &mut Brokers, index: usize, event: BrokerEvent) -> Result {
         match event {
-            BrokerEvent::Publish { number } if b.plan.homes.is_some() => {
-                self.publish_next_of_key(b, number)?
-            }
             BrokerEvent::Publish { number } => self.publish_some(b, number)?,
             BrokerEvent::Backlogs => self.make_backlogs(b)?,
             BrokerEvent::NewMessage { topic, turn } => self.make_message(b, topic, turn),
             BrokerEvent::Send { publisher } => self.send_next(b, publisher),
             BrokerEvent::Poll { consumer, number } => self.poll(b, consumer, number),
-            BrokerEvent::Stock(event) => self.handle_stock(b, event),
+            BrokerEvent::Stock(event) => self.handle_stock(b, event)?,
+            BrokerEvent::Service(event) => self.handle_service(b, index, event)?,
             BrokerEvent::Connect { consumer, node } => {
                 self.connect_consumer(b, consumer, node as usize)?
             }
@@ -188,6 +188,7 @@ impl World<'_> {
             BrokerEvent::Synced { topic } => self.sync_ended(b, index, topic)?,
             BrokerEvent::Due => self.broker_due(b, index),
             BrokerEvent::Heard => self.broker_may_create(b, index, true)?,
+            BrokerEvent::MissedChannels => self.take_missed_channels(b, index)?,
             BrokerEvent::Grace => self.broker_may_create(b, index, false)?,
             BrokerEvent::ReplicationTick { number } => self.replication_tick(b, index, number)?,
             BrokerEvent::Frame { from, number } => self.receive_frame(b, index, from, number)?,
@@ -234,8 +235,7 @@ impl World<'_> {
     /// The time that a node's broker reads.
     fn broker_now(&self, index: usize) -> Now {
         let time = self.nodes[index].clock.read(self.now);
-        let shift = if self.plan.is_replicated() { WALL_SHIFT_NS } else { 0 };
-        Now { mono: time.at, wall: time.wall_ns.saturating_add(shift) }
+        Now { mono: time.at, wall: time.wall_ns }
     }
 
     fn record_broker(&mut self, index: usize, op: &'static str, message: u64) {
@@ -250,6 +250,9 @@ impl World<'_> {
 
     /// Publishes one message or a few, at a node where the topic is open.
     fn publish_some(&mut self, b: &mut Brokers, number: u32) -> Result {
+        if b.plan.homes.is_some() {
+            return self.publish_next_of_key(b, number);
+        }
         if self.has_load_ended(b) || b.plan.publish <= 0.0 {
             return Ok(());
         }

@@ -8,7 +8,14 @@ use crate::rng::Draw;
 /// Wall time at the start of a run, in ns since 1970.
 const WALL_NS: i64 = 1_700_000_000_000_000_000;
 
-/// Most that a wall clock is off. Only times that people read depend on it.
+/// Moves the clocks of a run with replicas into the years in which message ids follow them, as they
+/// do at real nodes. After lost power nothing else keeps new ids apart from those in chapters that
+/// the topic still waits for. Without replicas the clocks stay earlier, so that runs depend on the
+/// saved highest id.
+pub(super) const WALL_SHIFT_REPLICATED_MS: i64 = 100_000_000_000;
+
+/// Most that a wall clock is off. It changes only where a late channel begins, and the times that
+/// people read.
 pub(super) const WALL_OFF_MS_MAX: f64 = 3_600_000.0;
 
 /// The same for runs with replicas. There a deferred message follows the clock of the node that is
@@ -17,6 +24,10 @@ pub(super) const WALL_OFF_REPLICATED_MS_MAX: f64 = 100.0;
 
 /// The same for runs with homes. There message ids follow the clock of the home, which changes.
 pub(super) const WALL_OFF_WITH_HOMES_MS_MAX: f64 = 1_500.0;
+
+/// The same for runs with services. A new channel may miss messages if two clocks differ by more
+/// than a second.
+pub(super) const WALL_OFF_WITH_SERVICES_MS_MAX: f64 = 400.0;
 
 /// Most that a quartz clock drifts.
 const DRIFT_MAX: f64 = 50e-6;

@@ -11,6 +11,7 @@ use grapevine_gossip::{NodeId, Producer, ProducerId};
 use super::NodeView;
 use super::clock::{
     Clock, WALL_OFF_MS_MAX, WALL_OFF_REPLICATED_MS_MAX, WALL_OFF_WITH_HOMES_MS_MAX,
+    WALL_OFF_WITH_SERVICES_MS_MAX, WALL_SHIFT_REPLICATED_MS,
 };
 use super::outputs::{Packet, WireVersion};
 use super::record::{Recorded, TraceTag};
@@ -208,13 +209,20 @@ impl Node {
             WALL_OFF_WITH_HOMES_MS_MAX
         } else if plan.is_replicated() {
             WALL_OFF_REPLICATED_MS_MAX
+        } else if plan.broker.as_ref().is_some_and(|broker| broker.has_services()) {
+            WALL_OFF_WITH_SERVICES_MS_MAX
         } else {
             WALL_OFF_MS_MAX
         };
+        let mut clock =
+            Clock::new(Domain::new(plan.seed, "clock").draw(&[index as u64]), off_ms_max);
+        if plan.is_replicated() {
+            clock.jump(WALL_SHIFT_REPLICATED_MS);
+        }
         Self {
             index,
             is_stranger: plan.strangers.contains(&index),
-            clock: Clock::new(Domain::new(plan.seed, "clock").draw(&[index as u64]), off_ms_max),
+            clock,
             armed_at: u64::MAX,
             foreign: (0..plan.workload.foreign).map(|_| Foreign::default()).collect(),
             ..Self::default()

@@ -65,6 +65,12 @@ impl AuditedRegistrar<'_, '_> {
         self.own.register(producer, topic, channel);
     }
 
+    /// The node's own nsqd has created a topic, and not loaded it.
+    pub(super) fn register_new_topic(&mut self, topic: &str) {
+        self.did(Action::Registers { producer: ProducerId::NSQD, topic, channel: None });
+        self.own.register_new_topic(topic);
+    }
+
     /// The node's own nsqd deletes a topic or a channel.
     pub(super) fn delete(&mut self, topic: &str, channel: Option<&str>) {
         self.did(Action::Deletes { topic, channel });

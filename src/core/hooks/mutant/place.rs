@@ -28,6 +28,14 @@ const fn at(scenario: &'static str, overrides: &'static [&'static str]) -> Optio
 
 const MANY_OPERATIONS: &str = "broker.operations=2.0";
 
+const BUSY_IN_A_LONG_PARTITION: &[&str] = &[
+    "fault.0.for=25s",
+    "broker.publish=60",
+    "broker.durability=os",
+    "broker.consumer_poll=2s",
+    "broker.consumer_max_in_flight=50",
+];
+
 impl Mutant {
     /// Where to look for this bug. `None`: the simulator meets it too seldom, so a test finds it.
     pub const fn place(self) -> Option<Place> {
@@ -138,6 +146,13 @@ impl Mutant {
                 "fault.5.kill.restart=45s",
                 "broker.cluster_requests=1.0",
             ],
+            // Consumers must finish whole files during a partition.
+            Self::HoldsNothing => return at("broker", BUSY_IN_A_LONG_PARTITION),
+            // In a fleet, some machine is nearly always silent.
+            Self::HoldsForEver => return at("broker", &[]),
+            Self::NamesNodeForDeletedTopic => {
+                &["broker.consumer_poll=10s", "broker.cluster_requests=1.0"]
+            }
             _ => &[],
         };
         at("fleet", overrides)

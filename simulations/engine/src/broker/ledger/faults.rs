@@ -60,6 +60,7 @@ impl Ledger {
         }
         ledger.is_uncertain |= ledger.channels.iter().any(|channel| !channels.contains(channel));
         ledger.channels = channels.iter().copied().collect();
+        ledger.loaded_channels.clone_from(&ledger.channels);
         for (number, message) in &mut ledger.messages {
             message.entries.retain(|channel, _| channels.contains(channel));
             if message.entries.is_empty() && !ledger.unassigned.contains(number) {
@@ -173,7 +174,7 @@ impl ChannelEntry {
 
     /// Converts the wall time of a deferral to the clock of the new process. A clock that is behind
     /// the publish makes the deferral no longer.
-    fn started(&mut self, now: Now, published: i64) {
+    pub(super) fn started(&mut self, now: Now, published: i64) {
         let Some(due) = self.due_wall.take() else { return };
         let ahead = u64::try_from(due.saturating_sub(now.wall.max(published))).unwrap_or(0);
         let ahead = ahead.saturating_sub(DRIFT_MAX_NS);

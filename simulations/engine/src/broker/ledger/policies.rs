@@ -120,9 +120,15 @@ impl Ledger {
     /// Q2: checks that no more messages wait in each channel than its policy allows.
     pub(crate) fn is_within(&self, local: LocalTopic, rules: &Rules) -> Result {
         let Some(max) = rules.max_messages else { return Ok(()) };
-        let ledger = self.topics.get(&local).filter(|ledger| !ledger.is_uncertain);
-        for (channel, waiting) in ledger.into_iter().flat_map(|ledger| ledger.waiting(true)) {
-            if waiting > max {
+        let Some(ledger) = self.topics.get(&local).filter(|ledger| !ledger.is_uncertain) else {
+            return Ok(());
+        };
+        for (channel, waiting) in ledger.waiting(true) {
+            // Nobody could refuse the messages that were acknowledged before a late channel came.
+            let late =
+                ledger.unfinished(channel).filter(|(_, it, _)| it.came_late.contains(&channel));
+            let late = if rules.overflow == Some(Overflow::DropOldest) { 0 } else { late.count() };
+            if waiting > max + late as u64 {
                 let what = format!("channel=c{channel} waiting={waiting} max={max}");
                 return broken(LIMIT_HOLDS, local, &what);
             }

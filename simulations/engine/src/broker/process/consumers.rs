@@ -14,7 +14,7 @@ use super::Process;
 use crate::broker::{Subscription, names, policies};
 
 /// Limits of one pull: `PULL_MESSAGES_MAX` and `PULL_BYTES_MAX` of `src/node/tcp/session`.
-const PULL: PullLimits = PullLimits { messages_max: 512, bytes_max: 64 * 1024 };
+pub(super) const PULL: PullLimits = PullLimits { messages_max: 512, bytes_max: 64 * 1024 };
 
 /// Connections that were woken, in order.
 #[derive(Debug, Default)]
@@ -90,7 +90,7 @@ impl Process {
     }
 
     /// The settings of a connection that subscribes.
-    fn consumer(&self, conn: u64, nearness: Nearness) -> ConsumerSettings {
+    pub(super) fn consumer(&self, conn: u64, nearness: Nearness) -> ConsumerSettings {
         let Nearness { locality, is_at_own_gateway } = nearness;
         ConsumerSettings {
             id: ConsumerId(conn),

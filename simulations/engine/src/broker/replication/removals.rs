@@ -27,6 +27,11 @@ impl ReplicaLedger {
         }
     }
 
+    /// Whether faults have destroyed a message, and were allowed to.
+    pub(crate) fn may_be_lost(&self, number: u64) -> bool {
+        self.messages.get(&number).is_some_and(|it| it.was_unreadable && it.lost >= it.promised)
+    }
+
     /// Whether a message needs a second disk for its `OK`: a channel has yet to finish it, and no
     /// fault has destroyed a replica of it.
     pub(crate) fn needs_replica(&self, number: u64) -> bool {

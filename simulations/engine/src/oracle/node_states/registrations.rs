@@ -134,7 +134,8 @@ impl Registrations {
             (None, Some(_)) => key.producer == ProducerId::NAMES && is_durable(key),
             (Some(_), None) => false,
             (Some(Must::Registration), Some(Value::Registered { tombstoned_at_ns: at })) => {
-                at.is_none() || self.may_be_hidden(key)
+                // The time of a channel is that of its creation, and no tombstone.
+                at.is_none() || !key.channel.is_empty() || self.may_be_hidden(key)
             }
             (Some(Must::Producer { producer, heard_at }), Some(Value::Producer(record))) => {
                 let must_be_active =
@@ -153,9 +154,7 @@ impl Registrations {
     }
 
     fn may_be_hidden(&self, key: &Key) -> bool {
-        key.producer == ProducerId::NSQD
-            && key.channel.is_empty()
-            && self.hidden.contains(&*key.topic)
+        key.producer == ProducerId::NSQD && self.hidden.contains(&*key.topic)
     }
 }
 

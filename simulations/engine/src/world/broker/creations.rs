@@ -37,7 +37,7 @@ impl World<'_> {
             return Ok(());
         }
         b.requests.made(self.now, (at, Some(channel)), Request::Create, self.nodes.len());
-        self.create_channel(b, at.node, at.topic, channel);
+        self.create_for_consumer(b, at, channel);
         self.share_channel(b, at, channel);
         Ok(())
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use grapevine_gossip::Producer;
+
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Consumer, Link, Reply};
 use crate::broker::ledger::Answered;
@@ -46,6 +48,11 @@ const REQUEUE_MS_MAX: f64 = 800.0;
 /// Time from the delivery of a poisonous job to the crash of its worker.
 pub(super) const CRASH_AFTER: Duration = Duration::from_millis(20);
 
+/// The node of an nsqd that a lookup lists.
+pub(super) fn node_of(producer: &Producer) -> Option<usize> {
+    producer.broadcast_address.get(5..9)?.parse().ok()
+}
+
 impl World<'_> {
     pub(super) fn schedule_consumers(&mut self) {
         let Some(b) = self.brokers.take() else { return };
@@ -80,18 +87,24 @@ impl World<'_> {
         }
     }
 
-    /// The nodes that node `index` names to a consumer. V11 checks the answer.
-    pub(super) fn look_up(&self, b: &mut Brokers, index: usize, topic: u32) -> Vec<usize> {
-        if let Err(violation) = self.check_answer(index, &names::topic(topic)) {
+    /// The nodes that node `index` names to a library. V11 and R23 check the answer.
+    pub(super) fn look_up(&mut self, b: &mut Brokers, index: usize, topic: u32) -> Vec<usize> {
+        let name = names::topic(topic);
+        let listed =
+            self.check_answer(index, &name).and_then(|()| match self.answer_of(index, &name) {
+                Some(_) => Ok(self.producers_at(index, topic)),
+                None => self.node_for_unknown_topic(b, index, topic).map(Vec::from_iter),
+            });
+        listed.unwrap_or_else(|violation| {
             b.broken_rule.get_or_insert(violation);
-        }
-        self.producers_at(index, topic)
+            Vec::new()
+        })
     }
 
     /// The nodes that the lookup of node `index` lists for a topic.
     pub(super) fn producers_at(&self, index: usize, topic: u32) -> Vec<usize> {
         let producers = self.answer_of(index, &names::topic(topic)).unwrap_or_default().producers;
-        let nodes = producers.iter().filter_map(|it| it.broadcast_address.get(5..9)?.parse().ok());
+        let nodes = producers.iter().filter_map(|producer| node_of(producer));
         nodes.filter(|node| *node < self.nodes.len()).collect()
     }
 
@@ -165,9 +178,13 @@ impl World<'_> {
         let Conn { topic, channel, .. } = state;
         let has_topic = b.hosts[index].process.as_ref().is_some_and(|it| it.has_topic(topic));
         if !has_topic && !self.create_topic(b, index, topic)? {
+            if !b.promises.has_existed(topic, Some(channel)) {
+                b.promises.end(|of, it| (of, it) == (topic, channel));
+            }
             return Ok(None);
         }
-        self.create_channel(b, index, topic, channel);
+        self.note_subscription(b, state.consumer);
+        self.create_for_consumer(b, LocalTopic { node: index, topic }, channel);
         if state.leg.is_some() {
             self.share_channel(b, LocalTopic { node: index, topic }, channel);
         }
@@ -240,6 +257,7 @@ impl World<'_> {
         for &message in &got {
             b.counters.delivered += 1;
             self.record_broker(index, "deliver", message.number);
+            b.counters.caught_up += u64::from(b.promises.delivered(message.number, channel));
             if b.named.is_none() {
                 self.check_job(b, subscription, message)?;
                 self.check_delivery(b, subscription, message)?;
@@ -283,6 +301,7 @@ impl World<'_> {
             let crash = BrokerEvent::CrashAtNode { conn: conn as u32, number };
             self.broker_later(CRASH_AFTER, node, crash);
         }
+        self.note_crash_loop(b, to, message);
         let answers = self.work_on(b, (node, conn), (topic, channel), message);
         let work = answers.last().map_or(b.plan.msg_timeout, |(after, _)| *after);
         self.note_message(b, to, work);
@@ -303,6 +322,7 @@ impl World<'_> {
         let answers = match b.workers {
             Some(_) => self.work_on_any_job(b, worker, channel, message),
             None if b.gives_up(worker, message) => vec![(Duration::ZERO, Answer::Finish)],
+            None if b.crashes(worker, message, self.now) => Vec::new(),
             None => self.work_on_short_job(b, worker.0, channel, message),
         };
         let is_late =

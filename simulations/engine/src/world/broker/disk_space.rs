@@ -50,7 +50,9 @@ impl World<'_> {
         space.note_full(free == 0, self.broker_now(index).mono);
         host.store.set_space(Some(space));
 
-        let free = free + self.on_machine(b, index, bytes_in_export).unwrap_or(0);
+        // The hold ends before space is short, so its bytes cost no retained message.
+        let held = host.process.as_ref().map_or(0, |process| process.held_bytes());
+        let free = free + held + self.on_machine(b, index, bytes_in_export).unwrap_or(0);
         let lacking = space.bytes_to_free(free);
         let freed = self.give_up_retained(b, index, lacking);
         space.update_capacity(free, freed);

@@ -23,6 +23,10 @@ impl Brokers {
     /// `before`.
     pub(super) fn disk_changed(&mut self, index: usize, before: &Readable, after: &Readable) {
         self.hosts[index].has_lost_data = true;
+        // A drain must have moved these messages, and the ledger of replicas knows if it could not.
+        if !self.hosts[index].has_left_nothing {
+            self.promises.may_lose_data(index);
+        }
         self.replica_ledger.may_lose_unreplicated(index);
         let stores = Vec::from_iter(self.hosts.iter().map(|host| &host.store));
         self.replica_ledger.disk_changed(before, after, &stores);

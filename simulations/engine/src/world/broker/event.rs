@@ -20,6 +20,8 @@ pub(in crate::world) enum BrokerEvent {
     Poll { consumer: u32, number: u32 },
     /// A stock consumer does something.
     Stock(StockEvent),
+    /// Something happens to a service, or an operator looks at its topic.
+    Service(ServiceEvent),
     /// A consumer connects to a node.
     Connect { consumer: u32, node: u32 },
     /// A connection pulls messages.
@@ -52,6 +54,8 @@ pub(in crate::world) enum BrokerEvent {
     Due,
     /// A node has heard from the cluster.
     Heard,
+    /// Its gossip has found channels that it has missed.
+    MissedChannels,
     /// `--init-grace` is over.
     Grace,
     /// The regular work for replication.
@@ -123,6 +127,19 @@ pub(in crate::world) enum StockEvent {
     BecomeFast,
 }
 
+/// An event of a run with `services`.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::world) enum ServiceEvent {
+    /// A consumer in a crash loop crashes.
+    Crash { consumer: u32 },
+    /// Its supervisor starts it again.
+    Restart { consumer: u32 },
+    /// An operator starts `nsq_tail`.
+    BeginTail { number: u32 },
+    /// That tool ends.
+    EndTail { topic: u32, conn: u32 },
+}
+
 impl BrokerEvent {
     /// Two numbers for the hash chain.
     pub(super) const fn link(self) -> (u8, u32) {
@@ -181,6 +198,11 @@ impl BrokerEvent {
             Self::Stock(StockEvent::ExtraPoll { consumer }) => (114, consumer),
             Self::Stock(StockEvent::Redistribute { consumer }) => (115, consumer),
             Self::Stock(StockEvent::BecomeFast) => (116, 0),
+            Self::Service(ServiceEvent::Crash { consumer }) => (117, consumer),
+            Self::Service(ServiceEvent::Restart { consumer }) => (118, consumer),
+            Self::Service(ServiceEvent::BeginTail { number }) => (119, number),
+            Self::Service(ServiceEvent::EndTail { conn, .. }) => (120, conn),
+            Self::MissedChannels => (121, 0),
         }
     }
 }

@@ -73,6 +73,7 @@ impl World<'_> {
         message: Delivered,
     ) -> Vec<(Duration, Answer)> {
         let gives_up = b.gives_up(worker, message);
+        let crashes = b.crashes(worker, message, self.now);
         let Some(workers) = &mut b.workers else { return Vec::new() };
         let key = b.named.as_ref().map_or(0, |named| named.key_of(message.number));
         let job = RunningJob::new(worker, (channel, key), message, self.now, b.plan.msg_timeout);
@@ -82,6 +83,10 @@ impl World<'_> {
         }
         if gives_up {
             return vec![(Duration::ZERO, Answer::Finish)];
+        }
+        if crashes {
+            workers.will_fail(channel, message);
+            return Vec::new();
         }
 
         let draw = b.rng.draw(&[ANSWER, message.number, u64::from(channel), self.now]);

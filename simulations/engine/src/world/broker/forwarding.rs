@@ -301,9 +301,12 @@ impl World<'_> {
         messages: &Messages,
         published: &Published,
     ) -> Result {
-        let Some(chapter) = published.chapter.as_ref().filter(|_| b.named.is_none()) else {
+        let Some(chapter) = &published.chapter else { return Ok(()) };
+        if b.named.is_some() {
+            // A topic may get a home or replicas later, and its messages then move.
+            self.note_gaps(b, at, &messages.numbers, true);
             return Ok(());
-        };
+        }
         let reach = self.reach_at_work(b, at)?;
         let channels = b.hosts[at.node].process.iter().flat_map(|it| it.channels(at.topic));
         let channels = Vec::from_iter(channels);

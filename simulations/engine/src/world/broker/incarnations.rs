@@ -51,11 +51,20 @@ impl World<'_> {
         let mut found = Vec::new();
         for topic in topics {
             let channels = process.channels(topic);
+            // A topic that has lost all its channels takes those that the cluster knows.
+            if process.topic(topic).is_some_and(|it| !it.lacks_channels()) {
+                for lost in
+                    b.ledger.channels(index, topic).iter().filter(|it| !channels.contains(it))
+                {
+                    b.promises.channel_lost((index, host.machine), topic, *lost);
+                }
+            }
             b.ledger.loaded(index, topic, &channels, now)?;
             found.push((topic, channels));
         }
         host.process = Some(process);
         self.with_brokers(|world, b| {
+            world.review_hold(b, index)?;
             world.start_replication(b, index)?;
             world.check_return(b, index)
         })?;
@@ -125,6 +134,7 @@ impl World<'_> {
     pub(super) fn broker_round(&mut self, b: &mut Brokers, index: usize) -> Result {
         self.broker_later(ROUND, index, BrokerEvent::Round);
         self.check_names(b, index)?;
+        self.review_hold(b, index)?;
         self.measure_disk(b, index);
         self.settle_replays(b);
         let now = self.broker_now(index);
@@ -152,6 +162,8 @@ impl World<'_> {
             }
         }
         b.hosts[index].store.remember(self.now);
+        self.review_gaps(b, index);
+        self.check_first_contact(b, index)?;
         self.settle_broker(b, index);
         self.check_free_keys(b, index)
     }
@@ -212,6 +224,7 @@ impl World<'_> {
                 process.set_worker_state(to, WorkerState::Dismissed);
             }
         }
+        self.register(index, |registrar| registrar.own.end_service());
         self.disconnect(b, index, |_| true);
         self.finish_bookkeeping(b, index);
         let host = &mut b.hosts[index];
@@ -296,6 +309,11 @@ impl World<'_> {
             self.disconnect(b, index, |_| true);
             self.end_replication(b, index);
             b.jobs.process_ended(index);
+            b.crash_loops.process_ended(index);
+            self.review_promises(b);
+            if b.durability_at(index) == Durability::Memory || b.hosts[index].was_full {
+                b.promises.may_lose_data(index);
+            }
             b.ledger.crashed(index, Survival::Written);
             if b.hosts[index].was_full {
                 b.ledger.may_forget_ids(index);
@@ -313,6 +331,7 @@ impl World<'_> {
         let starts = u64::from(self.nodes[index].starts);
         let torn = self.nodes[index].disk.torn();
         let Some(b) = self.brokers.as_deref_mut() else { return };
+        b.promises.may_forget_times(index);
         let is_fsync = b.durability_at(index) == Durability::Fsync;
         let host = &mut b.hosts[index];
         let before = readable(&host.store);
@@ -357,6 +376,10 @@ impl World<'_> {
                 b.hosts[of].store = other;
             }
         }
+        // The names of a machine that never returns go to an heir, with their times.
+        if fate != DiskFate::Destroyed {
+            b.promises.may_forget_times(index);
+        }
         let after = readable(&b.hosts[index].store);
         b.disk_changed(index, &before, &after);
         b.ledger.crashed(index, Survival::Unknown);
@@ -377,6 +400,7 @@ impl World<'_> {
     pub(in crate::world) fn finish_broker(&mut self) -> Result {
         let healed = self.plan.heal_at.filter(|_| self.plan.core.is_none());
         self.with_brokers(|world, b| {
+            world.check_promises(b)?;
             if b.is_replicated() {
                 world.finish_replication(b)?;
                 return world.sum_up(b);

@@ -9,8 +9,10 @@ use grapevine_hooks::mutant;
 use grapevine_replication::PauseScope;
 
 use super::Result;
+use super::settings::queue;
 use crate::broker::process::WaitingRequest;
 use crate::broker::{Brokers, KNOWN_AFTER, LocalTopic, NameChange, names};
+use crate::trace::What;
 use crate::world::{World, nanos};
 
 impl World<'_> {
@@ -58,6 +60,16 @@ impl World<'_> {
         Ok(true)
     }
 
+    /// Creates a channel for a subscription, if the node lacks it. It then comes to the nodes that
+    /// are away, too.
+    pub(super) fn create_for_consumer(&mut self, b: &mut Brokers, at: LocalTopic, channel: u32) {
+        let process = b.hosts[at.node].process.as_ref();
+        if process.is_some_and(|it| !it.channels(at.topic).contains(&channel)) {
+            b.name_changes.push((at.node, at.topic, Some(channel), NameChange::Subscribed));
+        }
+        self.create_channel(b, at.node, at.topic, channel);
+    }
+
     pub(super) fn create_channel(
         &mut self,
         b: &mut Brokers,
@@ -66,13 +78,7 @@ impl World<'_> {
         channel: u32,
     ) {
         let now = self.broker_now(index);
-        let Some(process) = &mut b.hosts[index].process else { return };
-        // As at a real node: the first channel would get the backlog alone.
-        if process.replication.is_some()
-            && process.topic(topic).is_some_and(|it| it.takes_lack_of_channels())
-        {
-            self.on_topic(b, index, topic, |machine, topic| machine.create_known_channels(topic));
-        }
+        self.restore_channels(b, LocalTopic { node: index, topic });
         let Some(process) = &mut b.hosts[index].process else { return };
         if process.create_channel(topic, &names::channel(channel), now) {
             self.on_topic(b, index, topic, |machine, topic| {
@@ -92,9 +98,31 @@ impl World<'_> {
         }
     }
 
+    /// Gives all known channels to a topic that has lost its own in a crash. Otherwise its first
+    /// channel would get the backlog alone.
+    pub(super) fn restore_channels(&mut self, b: &mut Brokers, at: LocalTopic) {
+        let LocalTopic { node, topic } = at;
+        let now = self.broker_now(node);
+        let Some(process) = &mut b.hosts[node].process else { return };
+        if !process.topic(topic).is_some_and(|it| it.takes_lack_of_channels()) {
+            return;
+        }
+        if process.replication.is_some() {
+            self.on_topic(b, node, topic, |machine, topic| machine.create_known_channels(topic));
+        } else if let Some(cluster) = &self.nodes[node].cluster {
+            for channel in process.create_channels(topic, &channels_for(cluster, topic), now) {
+                self.channel_created(b, node, topic, channel);
+            }
+        }
+    }
+
     /// Tells the ledgers and the cluster of a new topic.
     pub(super) fn topic_created(&self, b: &mut Brokers, index: usize, topic: u32) {
         b.ledger.topic_created(index, topic);
+        b.promises.topic_created(topic);
+        if let Some(process) = b.hosts[index].process.as_mut().filter(|it| !it.is_synced) {
+            process.topics_before_contact.push(topic);
+        }
         b.requests.topic_created(LocalTopic { node: index, topic }, self.now);
         b.name_changes.push((index, topic, None, NameChange::Created));
     }
@@ -108,8 +136,11 @@ impl World<'_> {
         channel: u32,
     ) {
         let now = self.broker_now(index);
+        let line = format!("creates the channel {}", queue(topic, Some(channel)));
+        self.record(Some(index), What::Decision { line });
         let Some(process) = &b.hosts[index].process else { return };
         b.ledger.channel_created(index, topic, channel, self.now);
+        b.promises.channel_created(LocalTopic { node: index, topic }, channel, self.now);
         b.jobs.channel_created(LocalTopic { node: index, topic }, channel);
         b.name_changes.push((index, topic, Some(channel), NameChange::Created));
         // Creating a channel saves the whole topic, unless the save fails.
@@ -136,6 +167,9 @@ impl World<'_> {
                 WaitingRequest::Publish(number) => self.publish_at(b, index, number)?,
                 WaitingRequest::Subscribe(consumer) => self.subscribe(b, consumer, index)?,
             }
+        }
+        if is_heard {
+            self.note_first_contact(b, index);
         }
         self.create_named_topics(b, index)
     }
@@ -167,7 +201,7 @@ fn of_the_living(cluster: &Cluster, topic: u32) -> Vec<u32> {
 }
 
 /// The channels of a topic in all node states that a node holds.
-fn channels_held(cluster: &Cluster, topic: u32) -> BTreeSet<u32> {
+pub(super) fn channels_held(cluster: &Cluster, topic: u32) -> BTreeSet<u32> {
     let name = names::topic(topic);
     let catalogue = cluster.catalogue();
     let replicas = catalogue.remote_states().map(|(_, replica)| &replica.node_state);

@@ -16,7 +16,7 @@ use crate::broker::homes::Outcome;
 use crate::broker::ledger::Deferral;
 use crate::broker::process::{Machine, NoLog, Polled, SimulatedTopic};
 use crate::broker::publishers::{Publish, TopicOfPublish};
-use crate::broker::replication::{Timestamp, own_logs};
+use crate::broker::replication::{Timestamp, is_own_logs, own_logs};
 use crate::broker::requests::SKEW_NS_MAX;
 use crate::broker::{Brokers, LocalTopic, names};
 use crate::world::{World, nanos};
@@ -44,6 +44,7 @@ impl World<'_> {
         if let Some(&first) = stored.first() {
             b.ledger.stored(local, &stored, deferral, b.is_written());
             b.ledger.stored_at(&stored, now);
+            self.note_gaps(b, local, &stored, false);
             b.observer.stored(&stored, &b.ledger.channels(index, topic));
             self.record_broker(index, "publish", first);
         }
@@ -111,12 +112,10 @@ impl World<'_> {
                 year.stored(&stored, topic, self.now);
             }
             b.observer.stored(&stored, &channels);
+            self.note_gaps(b, local, &stored, !is_own_logs(&chapter));
             b.replica_ledger.stored(&stored, local, &chapter, first, &channels, due);
             self.note_replayable(b, local, &stored, deliver_at != 0);
-            if let Some(retention) = b.rules_at(index).retention {
-                // After a failover, the clock of another node ends the retention.
-                b.replica_ledger.retain(&stored, self.now + nanos(retention) - SKEW_NS_MAX);
-            }
+            self.note_retention(b, index, &stored);
             self.record_broker(index, "publish", numbers[0]);
         }
         if !b.is_written() && b.plan.hands_over {
@@ -128,6 +127,14 @@ impl World<'_> {
         let publish = Publish { numbers, stored, repeats, waits, ..Publish::new(topic, None) };
         b.hosts[index].publishers.push(publish);
         self.run_replicator(b, index)
+    }
+
+    /// Tells the ledger how long a policy retains these new messages.
+    fn note_retention(&self, b: &mut Brokers, index: usize, numbers: &[u64]) {
+        if let Some(retention) = b.rules_at(index).retention {
+            // After a failover, the clock of another node ends the retention.
+            b.replica_ledger.retain(numbers, self.now + nanos(retention) - SKEW_NS_MAX);
+        }
     }
 
     /// Takes the next steps for all publishers of a node, and answers those that need not wait.

@@ -302,6 +302,7 @@ impl World<'_> {
             }
             (NameChange::Created, None) => return self.topic_created(b, index, topic),
             (NameChange::Deleted, _) => {
+                b.promises.deleted(topic, channel);
                 self.disconnect(b, index, |conn| {
                     conn.topic == topic && channel.is_none_or(|it| it == conn.channel)
                 });
@@ -311,7 +312,7 @@ impl World<'_> {
                 }
                 b.ledger.crashed(index, Survival::Unknown);
             }
-            (NameChange::Forgotten | NameChange::DeletedInCluster, _) => {}
+            (NameChange::Subscribed | NameChange::Forgotten | NameChange::DeletedInCluster, _) => {}
         }
         // The rules of gossip follow deleted names only in runs with requests to the cluster.
         if b.plan.has_cluster_settings() {

@@ -12,7 +12,7 @@ use grapevine_replication::{Compared, Comparison, Leaving, PolicyText, Queue, Re
 
 use super::creations::MissingChannels;
 use super::{BrokerEvent, Result};
-use crate::broker::requests::{QUIET_TOPIC, SKEW_NS_MAX};
+use crate::broker::requests::{QUIET_TOPIC, SKEW_NS_MAX, UNANSWERED_NS};
 use crate::broker::{Brokers, CLUSTER_REQUEST, LocalTopic, NameChange, names};
 use crate::oracle::violation;
 use crate::plan::{Fault, TimedFault};
@@ -135,6 +135,10 @@ impl World<'_> {
         }
         if request == Request::Delete {
             b.name_changes.push((index, topic, channel, NameChange::DeletedInCluster));
+            b.promises.deleted(topic, channel);
+        }
+        if request == Request::Empty {
+            b.promises.emptied(topic, channel, self.now + UNANSWERED_NS);
         }
         b.requests.made(self.now, (at, channel), request, self.nodes.len());
         self.on_machine(b, index, |it| Executor::new(it).request(&queue(topic, channel), request));

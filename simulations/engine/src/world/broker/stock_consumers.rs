@@ -7,9 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use grapevine_replication::Leaving;
-
-use super::event::StockEvent;
+use super::event::{ServiceEvent, StockEvent};
 use super::{BrokerEvent, Result};
 use crate::broker::clients::library::{ATTEMPTS_MAX, Library, REDISTRIBUTE_PERIOD, ReadyCounts};
 use crate::broker::clients::{Conn, Consumer, Link, StockClient};
@@ -44,9 +42,18 @@ impl World<'_> {
     pub(super) fn schedule_stock_consumers(&mut self, b: &Brokers) {
         for consumer in 0..b.clients.consumers.len() as u32 {
             let share = b.rng.draw(&[STOCK, u64::from(consumer)]).unit(0);
-            let is_named = b.plan.has_users_topics();
-            let at = if is_named { Duration::ZERO } else { STARTS_WITHIN.mul_f64(share) };
+            let at = if b.plan.has_services() {
+                self.deployed_at(b, consumer, share)
+            } else if b.plan.has_users_topics() {
+                Duration::ZERO
+            } else {
+                STARTS_WITHIN.mul_f64(share)
+            };
             self.stock_after(at, StockEvent::Start { consumer });
+        }
+        if b.plan.has_services() {
+            let first_tail = BrokerEvent::Service(ServiceEvent::BeginTail { number: 0 });
+            self.broker_after(Duration::ZERO, first_tail);
         }
         if let Some(heal) = self.plan.heal_at.filter(|_| !b.plan.has_users_topics()) {
             self.stock_after(heal + b.plan.load_after_heal, StockEvent::BecomeFast);
@@ -57,29 +64,45 @@ impl World<'_> {
         self.broker_after(delay, BrokerEvent::Stock(event));
     }
 
-    pub(super) fn handle_stock(&mut self, b: &mut Brokers, event: StockEvent) {
+    pub(super) fn handle_stock(&mut self, b: &mut Brokers, event: StockEvent) -> Result {
         match event {
-            StockEvent::Start { consumer } => self.start_stock_consumer(b, consumer),
+            StockEvent::Start { consumer } => self.start_stock_consumer(b, consumer)?,
             StockEvent::Poll { consumer, number } => self.stock_poll(b, consumer, number),
             StockEvent::ExtraPoll { consumer } => self.ask_lookup(b, consumer),
             StockEvent::Redistribute { consumer } => self.redistribute(b, consumer),
             StockEvent::BecomeFast => self.make_consumers_fast(b),
         }
+        Ok(())
     }
 
-    fn start_stock_consumer(&mut self, b: &mut Brokers, consumer: u32) {
-        let Some(plan) = b.plan.stock.filter(|_| !b.clients.are_fast) else { return };
-        let client = self.stock_client(b, consumer, plan);
-        let addresses = client.addresses.clone();
+    fn start_stock_consumer(&mut self, b: &mut Brokers, consumer: u32) -> Result {
+        let Some(plan) = b.plan.stock.filter(|_| !b.clients.are_fast) else { return Ok(()) };
+        let mut client = self.stock_client(b, consumer, plan);
+        let Consumer { topic, channel, .. } = b.clients.consumers[consumer as usize];
+        let only_subscribes = plan.has_services && !b.has_consumers(topic, channel);
+        if only_subscribes {
+            client.addresses = None;
+        }
+        let polls = client.addresses.is_none();
         b.clients.consumers[consumer as usize].stock = Some(client);
         self.stock_after(REDISTRIBUTE_PERIOD, StockEvent::Redistribute { consumer });
-        match addresses {
-            Some(addresses) => {
-                for node in addresses.into_keys() {
-                    self.dial(b, consumer, node, DIAL_TIME);
-                }
-            }
-            None => self.stock_poll(b, consumer, 0),
+        if polls {
+            self.stock_poll(b, consumer, 0);
+        } else {
+            self.find_nodes(b, consumer);
+        }
+        if only_subscribes { self.subscribe_and_leave(b, consumer) } else { Ok(()) }
+    }
+
+    /// Lets a consumer that starts dial its fixed addresses, or the nodes that a lookup lists.
+    pub(super) fn find_nodes(&mut self, b: &mut Brokers, consumer: u32) {
+        let Consumer { stock, links, .. } = &b.clients.consumers[consumer as usize];
+        let Some(addresses) = stock.as_ref().and_then(|it| it.addresses.as_ref()) else {
+            return self.ask_lookup(b, consumer);
+        };
+        let is_unconnected = |node: &usize| matches!(links.get(node), None | Some(Link::Trying(_)));
+        for node in Vec::from_iter(addresses.keys().copied().filter(is_unconnected)) {
+            self.dial(b, consumer, node, DIAL_TIME);
         }
     }
 
@@ -103,7 +126,13 @@ impl World<'_> {
                 |node: &usize| *node == first || draw.chance(6 + *node as u64, DIALLED_SHARE);
             BTreeMap::from_iter((0..nodes).filter(is_dialled).map(|it| (it, b.hosts[it].machine)))
         });
-        StockClient { ready: ReadyCounts::new(library, max_in_flight as u64), addresses }
+        StockClient {
+            ready: ReadyCounts::new(library, max_in_flight as u64),
+            addresses,
+            crashes_until: self.crash_loop_ends_at(b, consumer),
+            fatal_messages: Vec::new(),
+            is_down: false,
+        }
     }
 
     /// The regular poll. Consumers of named topics have just polled when the first fault begins.
@@ -119,15 +148,25 @@ impl World<'_> {
         self.ask_lookup(b, consumer);
     }
 
-    /// Asks the first lookup address that answers, and dials the listed nodes.
-    fn ask_lookup(&mut self, b: &mut Brokers, consumer: u32) {
-        let Consumer { topic, channel, .. } = b.clients.consumers[consumer as usize];
+    /// The first of a consumer's lookup addresses that answers.
+    pub(super) fn lookup_node(&self, b: &Brokers, consumer: u32) -> Option<usize> {
         let count = self.nodes.len();
         let first = b.rng.draw(&[POLL, u64::from(consumer), 0, self.now]).pick(0, count);
-        let asked =
-            (0..count).map(|step| (first + step) % count).find(|it| self.nodes[*it].is_up());
-        let Some(asked) = asked.filter(|_| b.has_consumers(topic, channel)) else { return };
-        for node in self.look_up(b, asked, topic) {
+        (0..count).map(|step| (first + step) % count).find(|node| self.nodes[*node].is_up())
+    }
+
+    /// Asks a lookup, and dials the listed nodes.
+    fn ask_lookup(&mut self, b: &mut Brokers, consumer: u32) {
+        let Consumer { topic, channel, ref stock, .. } = b.clients.consumers[consumer as usize];
+        let runs = stock.as_ref().is_some_and(|it| !it.is_down);
+        let Some(asked) = self.lookup_node(b, consumer).filter(|_| runs) else { return };
+        // R23 checks the answer even if the channel must stay without consumers.
+        let listed = self.look_up(b, asked, topic);
+        if !b.has_consumers(topic, channel) {
+            return;
+        }
+        self.note_lookup(b, asked, consumer);
+        for node in listed {
             if !b.clients.consumers[consumer as usize].links.contains_key(&node) {
                 self.dial(b, consumer, node, DIAL_TIME);
             }
@@ -150,9 +189,8 @@ impl World<'_> {
         let host = &b.hosts[node];
         let addresses = stock.as_ref().and_then(|it| it.addresses.as_ref());
         let has_address = addresses.is_none_or(|all| all.get(&node) == Some(&host.machine));
-        let listens = host.process.as_ref().is_some_and(|it| !it.is_exiting)
-            && host.leaving != Leaving::Stops;
-        if !has_address || !listens || !b.has_consumers(topic, channel) {
+        let runs = stock.as_ref().is_some_and(|it| !it.is_down) && b.has_consumers(topic, channel);
+        if !runs || !has_address || !host.listens() {
             self.give_up_on_node(b, consumer, node);
         } else if self.nodes[node].is_up() {
             self.subscribe(b, consumer, node)?;
@@ -227,6 +265,8 @@ impl World<'_> {
             let consumer = &mut b.clients.consumers[number as usize];
             consumer.stock = None;
             consumer.links.retain(|_, link| !matches!(link, Link::Trying(_)));
+            // A backlog may have grown all through the run.
+            consumer.rdy = RDY_MAX as u64;
             let rdy = consumer.rdy;
             for node in 0..self.nodes.len() {
                 self.send_ready(b, number, node, rdy);

@@ -92,6 +92,7 @@ impl World<'_> {
                 Some(StopStep::ClosePorts) => {
                     world.check_homes_left(b, index)?;
                     b.hosts[index].leaving = Leaving::Stops;
+                    world.register(index, |registrar| registrar.own.end_service());
                 }
                 Some(StopStep::AwaitWorkers) => {}
                 Some(StopStep::Exit) | None => is_over = true,

@@ -88,6 +88,7 @@ impl World<'_> {
             }
             Operation::MoveHome => self.move_home(b, at)?,
             Operation::ChangeJobs(action) => {
+                b.crash_loops.retried();
                 self.begin_job_command(b, at, (channel, action), draw)?
             }
             Operation::ChangePolicy => self.change_policy(b, at),
