@@ -152,7 +152,7 @@ fn a_channel_that_was_subscribed_here_too_late_gets_the_gap_and_nothing_twice() 
         }
 
         let channel = late("new", 10).created_here_at(Some(second(60).wall));
-        bench.add(&[channel.clone()]);
+        bench.add(std::slice::from_ref(&channel));
         bench.add(&[channel]);
         bench.restart();
         assert_eq!(bench.take("new"), Vec::from_iter((10..60).chain(70..75)));
