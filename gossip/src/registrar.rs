@@ -123,8 +123,8 @@ impl Registrar<'_> {
         self.catalogue.note_created_topic(&Key::new(ProducerId::NSQD, topic, ""));
     }
 
-    /// Notes that a subscription is about to create a channel at this node's nsqd. The channel then
-    /// comes to the nodes that are away, too.
+    /// Notes that a subscription creates a channel at this node's nsqd, before that is registered.
+    /// The channel then comes to the nodes that are away, too.
     pub fn expect_subscribed_channel(&mut self, topic: &str, channel: &str) {
         let name = Key::new(ProducerId::NAMES, topic, channel);
         self.catalogue.note_first_subscription(&name, self.now.wall_ns);

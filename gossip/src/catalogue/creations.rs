@@ -200,7 +200,7 @@ impl Catalogue {
         Value::Registered { tombstoned_at_ns: time }
     }
 
-    /// Gives a time of creation to a channel that a subscription is about to create here.
+    /// Gives a time of creation to a channel that a subscription creates here.
     pub(crate) fn note_first_subscription(&mut self, name: &Key, now_ns: i64) {
         if name.is_durable() {
             let time = self.earliest_creation_time(name).unwrap_or(now_ns);

@@ -51,42 +51,50 @@ impl<'a> Channels<'a> {
     }
 
     /// Creates the missing ones of some channels, and announces them to the cluster.
-    pub(crate) fn create_together(self, mut wanted: Vec<ChannelName>) {
-        if self.topic.core.takes_lack_of_channels() {
-            wanted.extend(self.known());
+    pub(crate) fn create_together(self, wanted: Vec<ChannelName>) {
+        self.announce_created(&self.add_with_lost(wanted));
+    }
+
+    /// As [`create`](Self::create), for a subscription. The channel also comes to the nodes that
+    /// are away, because its consumer cannot find these.
+    fn create_subscribed(self, channel: &ChannelName) {
+        let created = self.add_with_lost(vec![channel.clone()]);
+        // The time is taken only now, so that the channel has each message that is not older.
+        if created.contains(channel) && !channel.is_ephemeral() {
+            let gossip = self.topic.registry.cluster().handle();
+            gossip.write(|own| own.expect_subscribed_channel(&self.topic.name, channel));
         }
-        self.create_all(&wanted);
+        self.announce_created(&created);
     }
 
     /// Creates the durable channels that the cluster knows for this topic.
     pub(crate) fn create_known(self) {
-        self.create_all(&self.known());
+        self.announce_created(&self.add_all(&self.known()));
     }
 
     /// As [`create`](Self::create), for a client's task, which stays free to send heartbeats while
     /// files are written.
     pub(crate) async fn create_for_client(self, channel: &ChannelName) {
+        self.create_on_thread(channel, |channels, channel| channels.create(channel)).await;
+    }
+
+    /// The same for a client that subscribes.
+    pub(crate) async fn create_for_consumer(self, channel: &ChannelName) {
+        self.create_on_thread(channel, |channels, channel| channels.create_subscribed(channel))
+            .await;
+    }
+
+    async fn create_on_thread(self, channel: &ChannelName, create: fn(Channels<'_>, &ChannelName)) {
         self.topic.unlocked().await;
         if self.contains(channel) {
-            return self.create(channel);
+            return create(self, channel);
         }
         let _one_at_a_time = self.topic.new_channel.lock().await;
         let topic = Arc::clone(self.topic);
         let channel = channel.clone();
         // After a panic the client finds no channel.
-        let _ = task::blocking(move || topic.channels().create(&channel)).await;
+        let _ = task::blocking(move || create(topic.channels(), &channel)).await;
         self.topic.unlocked().await;
-    }
-
-    /// The same for a subscription. A channel that it creates also comes to the nodes that are
-    /// away, because its consumer cannot find these.
-    pub(crate) async fn create_for_consumer(self, channel: &ChannelName) {
-        self.topic.unlocked().await;
-        if !channel.is_ephemeral() && !self.contains(channel) {
-            let gossip = self.topic.registry.cluster().handle();
-            gossip.write(|own| own.expect_subscribed_channel(&self.topic.name, channel));
-        }
-        self.create_for_client(channel).await;
     }
 
     /// Has all nodes of the topic create a channel, because a consumer of all nodes uses it.
@@ -104,17 +112,25 @@ impl<'a> Channels<'a> {
         self.topic.unlocked().await;
     }
 
-    /// Creates channels together, so that each gets the topic's backlog. Those that the cluster has
-    /// paused begin paused.
-    fn create_all(self, channels: &[ChannelName]) {
+    /// As [`add_all`](Self::add_all). A topic that has lost its channels gets those of the cluster
+    /// in the same step.
+    fn add_with_lost(self, mut wanted: Vec<ChannelName>) -> Vec<ChannelName> {
+        if self.topic.core.takes_lack_of_channels() {
+            wanted.extend(self.known());
+        }
+        self.add_all(&wanted)
+    }
+
+    /// Adds channels together, so that each gets the topic's backlog. Those that the cluster has
+    /// paused begin paused. Returns the new ones, which must be announced.
+    fn add_all(self, channels: &[ChannelName]) -> Vec<ChannelName> {
         let topic = self.topic;
-        let created = topic.change(|core, now, wakes| {
+        topic.change(|core, now, wakes| {
             let created = core.create_channels(channels, now, wakes);
             let executor = topic.registry.executor();
             executor.begin_channels(&topic.name, core, &created, PauseScope::Cluster, wakes);
             created
-        });
-        self.announce_created(&created);
+        })
     }
 
     fn known(self) -> Vec<ChannelName> {
