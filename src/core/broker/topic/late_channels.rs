@@ -54,6 +54,11 @@ impl LateChannel {
     pub fn created_here_at(self, created_here_at: Option<i64>) -> Self {
         Self { created_here_at, ..self }
     }
+
+    /// The time at which the topic has got the channel, if a later subscription has created it.
+    fn own_later_time(&self) -> Option<i64> {
+        self.created_here_at.filter(|time| time.saturating_sub(self.since) > SAME_SUBSCRIPTION_NS)
+    }
 }
 
 impl<D: Disk> Topic<D> {
@@ -107,7 +112,7 @@ impl<D: Disk> Topic<D> {
         let from = self.first_released_since(LogId::OWN, since, now)?;
         if is_new {
             self.begin_earlier(&channel.name, from, wakes);
-            return self.replay_chapters(&channel.name, since, now, wakes);
+            return self.replay_chapters(&channel.name, since, None, now, wakes);
         }
 
         // The messages of a gap would come after newer ones, and no limit drops pending messages.
@@ -116,7 +121,11 @@ impl<D: Disk> Topic<D> {
             return Ok(());
         }
         let until = self.end_of_gap(channel, now)?;
-        self.fill_gap(&channel.name, from..until, now, wakes)
+        self.fill_gap(&channel.name, from..until, now, wakes)?;
+        match channel.own_later_time() {
+            Some(time) => self.replay_chapters(&channel.name, since, Some(time), now, wakes),
+            None => Ok(()),
+        }
     }
 
     /// The position of the first message in a log that was published at `since` or later, and that
@@ -152,12 +161,14 @@ impl<D: Disk> Topic<D> {
         channel.set_began_at(from);
     }
 
-    /// Gives a new channel the messages since `since` of the chapters that were written without it.
-    /// Only a replay can do that, because the replicas must hear of it.
+    /// Gives a channel the messages that chapters have got from `since` on, and `until` the channel
+    /// was created here. Only a replay can do that, because the replicas must hear of it. So the
+    /// later messages of such a chapter come again.
     fn replay_chapters(
         &mut self,
         name: &ChannelName,
         since: i64,
+        until: Option<i64>,
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<()> {
@@ -167,11 +178,16 @@ impl<D: Disk> Topic<D> {
             };
             // Nothing says how much of an earlier process's backlog was emptied.
             let may_be_emptied = chapter.began_as_backlog && !chapter.is_of_this_process;
-            chapter.role != Role::Demoted && !chapter.is_listed(name) && !may_be_emptied
+            // A listed channel has had all of a backlog, but may have joined another chapter late.
+            // If it is new here, it was listed and finished at another node.
+            let may_lack_beginning = !chapter.began_as_backlog && until.is_some();
+            let may_lack_any = !chapter.is_listed(name) || may_lack_beginning;
+            chapter.role != Role::Demoted && may_lack_any && !may_be_emptied
         };
         for id in self.logs.oldest_first(lacks_channel) {
             let from = self.first_released_since(id, since, now)?;
-            let log = self.logs.get(id).filter(|log| from < log.high_watermark);
+            let end = until.map(|time| self.first_released_since(id, time, now)).transpose()?;
+            let log = self.logs.get(id).filter(|log| from < end.unwrap_or(log.high_watermark));
             let Some(chapter) = log.and_then(|log| log.chapter.as_ref()) else { continue };
             let mark = ReplayMark::new(name, now.wall);
             let coverage = Coverage::Chapter(chapter.name);
@@ -187,12 +203,10 @@ impl<D: Disk> Topic<D> {
         let channel = &self.channels[&late.name];
         let next = channel.cursors().get(LogId::OWN).map(|it| it.next).unwrap_or_default();
         let first_unfinished = channel.floor(LogId::OWN, next);
-        let began_at = match (channel.began_at(), late.created_here_at) {
+        let began_at = match (channel.began_at(), late.own_later_time()) {
             (Some(position), _) => position,
-            (None, Some(time)) if time.saturating_sub(late.since) > SAME_SUBSCRIPTION_NS => {
-                self.first_released_since(LogId::OWN, time, now)?
-            }
-            (None, _) => Position::default(),
+            (None, Some(time)) => self.first_released_since(LogId::OWN, time, now)?,
+            (None, None) => Position::default(),
         };
         Ok(began_at.min(first_unfinished))
     }

@@ -5,7 +5,7 @@ use grapevine_storage::{Ranges, Reader, SavedCursor};
 
 use super::*;
 use crate::edge_tests::{channel, drain, seek};
-use crate::{JobAction, JobChange, JobFilter, Moving, PublishError};
+use crate::{JobAction, JobChange, JobFilter, LateChannel, Moving, PublishError};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -273,4 +273,33 @@ fn a_compacted_job_outlives_a_replay_of_its_original_and_a_move() {
     seek(&mut node.lock(), Seek::new(Target::Time(0), false), NOW);
     let end = later(NOW, 30 * MINUTE);
     assert!(rest_at(&node.successor(NOW), end).contains(&"failed".to_owned()));
+}
+
+#[test]
+fn a_late_channel_gets_the_messages_of_chapters_also_if_it_was_subscribed_here_meanwhile() {
+    let retains = Rules { retention: Some(10 * MINUTE), ..Rules::default() };
+    for rules in [Rules::default(), retains] {
+        for is_subscribed in [false, true] {
+            let mut node = node_with(rules, true);
+            let second = |number: u32| later(NOW, number * SECOND);
+            for number in 0..6 {
+                if number == 4 && is_subscribed {
+                    channel(&mut node.lock(), "new");
+                }
+                let mut batch = Batch::new();
+                batch.push(number.to_string().as_bytes(), 0);
+                node.publish(&mut batch, second(number));
+                rest_at(&node, second(number));
+                node.lock().unsubscribe("c", BY, second(number), &mut Wakes::default());
+                node.round(false, second(number));
+            }
+
+            let late = LateChannel::new(ChannelName::new("new").unwrap(), second(1).wall);
+            let late = late.created_here_at(is_subscribed.then(|| second(4).wall));
+            let mut topic = node.lock();
+            topic.add_late_channels(&[late], second(6), &mut Wakes::default());
+            consumer(&mut topic, "new", BY, 10);
+            assert_eq!(drain(&mut topic, "new", second(6)), ["1", "2", "3", "4", "5"]);
+        }
+    }
 }
