@@ -67,6 +67,8 @@ pub(crate) struct ChapterInfo {
     newly_listed: Vec<(Reader, Ranges)>,
     /// New channels that must be listed before the next record is written.
     joining: Vec<ChannelName>,
+    /// The seq from which each channel has got all records, as far as this process has seen it.
+    pub(crate) received_from: BTreeMap<ChannelName, u64>,
     /// Whether backlog was released or dropped since the last updates.
     has_less_backlog: bool,
     /// If the replicas retain the chapter too: the first record that they retain.
@@ -84,8 +86,10 @@ impl ChapterInfo {
         listed: BTreeSet<ChannelName>,
         began_as_backlog: bool,
     ) -> Self {
+        let received_from = listed.iter().map(|name| (name.clone(), 0)).collect();
         let listed = listed.into_iter().map(|name| (name, ListedChannel::default())).collect();
         Self {
+            received_from,
             is_of_this_process: true,
             is_open: true,
             ..Self::found(name, listed, began_as_backlog)
@@ -112,6 +116,7 @@ impl ChapterInfo {
             deleted: BTreeMap::new(),
             newly_listed: Vec::new(),
             joining: Vec::new(),
+            received_from: BTreeMap::new(),
             has_less_backlog: began_as_backlog,
             retained_from: None,
             replays: ChapterReplays::default(),
@@ -262,6 +267,7 @@ impl ChapterInfo {
             if !is_accepted {
                 return false;
             }
+            self.received_from.entry(channel.clone()).or_insert(first);
             self.listed.insert(channel, ListedChannel::default());
         }
         true
@@ -313,6 +319,7 @@ impl ChapterInfo {
     /// has, and no later ones. For a backlog it takes effect only at the release, since a channel
     /// of that name may exist again by then.
     pub(crate) fn delete(&mut self, channel: &ChannelName, high_watermark: u64, end: u64) {
+        self.received_from.remove(channel);
         if !self.is_listed(channel) {
             return;
         }

@@ -218,6 +218,21 @@ impl Channel {
         self.write_whole();
     }
 
+    /// The records of a log from `from` on that the channel has finished, given that it has got
+    /// all of them up to `end`.
+    pub(crate) fn finished_from(&self, log_id: LogId, from: u64, end: u64) -> Ranges {
+        let cursor = self.cursors.get(log_id);
+        let mut passed = Ranges::below(cursor.map_or(end, |cursor| cursor.next.seq));
+        if let Some(cursor) = cursor {
+            passed.union(&cursor.elsewhere);
+        }
+        let pending = self.pending.iter().filter(|(_, it)| it.log_id == log_id);
+        let mut seqs = Vec::from_iter(pending.map(|(_, it)| it.position.seq));
+        seqs.sort_unstable();
+        let pending = Ranges::from_iter(seqs.into_iter().map(|seq| (seq, seq + 1)));
+        passed.without(&Ranges::below(from)).without(&pending)
+    }
+
     /// Notes messages that are finished at other nodes.
     pub(crate) fn finish_elsewhere(&mut self, log_id: LogId, done: &Ranges) {
         let Some(mut cursor) = self.cursors.take(log_id) else { return };

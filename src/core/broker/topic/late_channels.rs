@@ -162,8 +162,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Gives a channel the messages that chapters have got from `since` on, and `until` the channel
-    /// was created here. Only a replay can do that, because the replicas must hear of it. So the
-    /// later messages of such a chapter come again.
+    /// was created here. Only a replay can do that, because the replicas must hear of it.
     fn replay_chapters(
         &mut self,
         name: &ChannelName,
@@ -188,14 +187,39 @@ impl<D: Disk> Topic<D> {
             let from = self.first_released_since(id, since, now)?;
             let end = until.map(|time| self.first_released_since(id, time, now)).transpose()?;
             let log = self.logs.get(id).filter(|log| from < end.unwrap_or(log.high_watermark));
-            let Some(chapter) = log.and_then(|log| log.chapter.as_ref()) else { continue };
-            let mark = ReplayMark::new(name, now.wall);
-            let coverage = Coverage::Chapter(chapter.name);
-            let mut seek = Seek::recorded(Target::Time(since), false, mark, coverage);
-            seek.set_found(id, from);
-            self.seek(name, &seek, now, wakes);
+            if log.is_some() {
+                self.replay_chapter(name, id, from, Target::Time(since), now, wakes);
+            }
         }
         Ok(())
+    }
+
+    /// Gives a channel the messages of a chapter from `from` on, where `target` is.
+    fn replay_chapter(
+        &mut self,
+        name: &ChannelName,
+        id: LogId,
+        from: Position,
+        target: Target,
+        now: Now,
+        wakes: &mut Wakes,
+    ) {
+        let Some(log) = self.logs.get_mut(id) else { return };
+        let Some(chapter) = log.chapter.as_mut() else { return };
+        let received_from = chapter.received_from.get(name).copied();
+        if received_from.is_some_and(|seq| seq <= from.seq) {
+            return;
+        }
+        chapter.received_from.insert(name.clone(), from.seq);
+
+        let mark = ReplayMark::new(name, now.wall);
+        let mut seek = Seek::recorded(target, false, mark, Coverage::Chapter(chapter.name));
+        seek.set_found(id, from);
+        // If nothing says where the channel began, it gets the later messages again.
+        if let Some(seq) = received_from {
+            seek.spare(self.channels[name].finished_from(id, seq, log.high_watermark.seq));
+        }
+        self.seek(name, &seek, now, wakes);
     }
 
     /// The position in the own log from which a channel has got the messages.

@@ -75,6 +75,8 @@ pub struct Seek {
     /// The compacted logs, and the returned letters, that the request was not about.
     spared_logs: BTreeSet<LogId>,
     spared_letters: BTreeSet<Location>,
+    /// In a seek of one chapter, the records that the channel does not get again.
+    spared_records: Ranges,
 }
 
 /// The search in one log.
@@ -121,6 +123,7 @@ impl Seek {
             searches: BTreeMap::new(),
             spared_logs: BTreeSet::new(),
             spared_letters: BTreeSet::new(),
+            spared_records: Ranges::new(),
         }
     }
 
@@ -128,6 +131,12 @@ impl Seek {
     /// have its `mark` already.
     pub fn recorded(target: Target, drops: bool, mark: ReplayMark, coverage: Coverage) -> Self {
         Self { mark: Some(mark), coverage, ..Self::new(target, drops) }
+    }
+
+    /// Leaves finished records out of the seek of one chapter.
+    pub(super) fn spare(&mut self, records: Ranges) {
+        debug_assert!(matches!(self.coverage, Coverage::Chapter(_)), "seqs are those of one log");
+        self.spared_records = records;
     }
 
     /// Ends the search in a log whose position is known.
@@ -347,7 +356,9 @@ impl<D: Disk> Topic<D> {
                 // The retention may be newer than the chapter's last updates.
                 chapter.retain_from(log.records.start().seq, end);
             }
-            chapter.begin_replay(name, Ranges::below(target.seq), end, mark);
+            let mut left_out = Ranges::below(target.seq);
+            left_out.union(&seek.spared_records);
+            chapter.begin_replay(name, left_out, end, mark);
         }
         self.mark_compacted(seek, mark);
     }
@@ -375,7 +386,10 @@ impl<D: Disk> Topic<D> {
             let end = log.high_watermark;
             let cursor = channel.cursors().get(id);
             let next = cursor.map_or(end, |cursor| cursor.next);
-            let repeats = log.chapter.as_ref().map(|it| it.repeats().clone()).unwrap_or_default();
+            let mut repeats = seek.spared_records.clone();
+            if let Some(chapter) = &log.chapter {
+                repeats.union(chapter.repeats());
+            }
 
             // Another node may have finished records that this channel has not reached.
             let elsewhere = cursor.map(|it| it.elsewhere.without(&repeats)).unwrap_or_default();

@@ -279,7 +279,7 @@ fn a_compacted_job_outlives_a_replay_of_its_original_and_a_move() {
 fn a_late_channel_gets_the_messages_of_chapters_also_if_it_was_subscribed_here_meanwhile() {
     let retains = Rules { retention: Some(10 * MINUTE), ..Rules::default() };
     for rules in [Rules::default(), retains] {
-        for is_subscribed in [false, true] {
+        for (is_subscribed, is_consumed) in [(false, false), (true, false), (true, true)] {
             let mut node = node_with(rules, true);
             let second = |number: u32| later(NOW, number * SECOND);
             for number in 0..6 {
@@ -297,9 +297,15 @@ fn a_late_channel_gets_the_messages_of_chapters_also_if_it_was_subscribed_here_m
             let late = LateChannel::new(ChannelName::new("new").unwrap(), second(1).wall);
             let late = late.created_here_at(is_subscribed.then(|| second(4).wall));
             let mut topic = node.lock();
+            let mut expected = vec!["1", "2", "3", "4", "5"];
+            if is_consumed {
+                consumer(&mut topic, "new", BY, 10);
+                assert_eq!(drain(&mut topic, "new", second(6)), expected.split_off(3));
+                topic.unsubscribe("new", BY, second(6), &mut Wakes::default());
+            }
             topic.add_late_channels(&[late], second(6), &mut Wakes::default());
             consumer(&mut topic, "new", BY, 10);
-            assert_eq!(drain(&mut topic, "new", second(6)), ["1", "2", "3", "4", "5"]);
+            assert_eq!(drain(&mut topic, "new", second(6)), expected);
         }
     }
 }
