@@ -314,7 +314,7 @@ impl Catalogue {
             || !self.creations.is_found(topic, now.at)
     }
 
-    /// The periodic work: forgets what is no longer needed.
+    /// Removes the entries that have expired. Call it periodically.
     pub(crate) fn collect_creations(&mut self, now: ClusterTime) {
         let creations = &mut self.creations;
         creations.left_alone.retain(|_, (_, at)| now.at.since(*at) < FOUND_AFTER);

@@ -1,4 +1,4 @@
-//! The topics that this node has known, and no longer knows.
+//! Remembers topics for a while after they have left this node's catalogue.
 //!
 //! A library asks for its topic again as soon as a deletion has closed its connection, and then at
 //! each poll. If the answer named a node, as it does for a topic that never existed, that would
@@ -17,7 +17,7 @@ const DURABLE_FOR_NS: i64 = 7 * 24 * 3600 * 1_000_000_000;
 /// The same for an ephemeral topic, which ends by itself with its last consumer.
 const EPHEMERAL_FOR_NS: i64 = 60 * 1_000_000_000;
 
-/// Most topics that are remembered. Those that would be forgotten first make room.
+/// Most topics that are remembered. Beyond that, those that expire first are evicted.
 const FORMER_TOPICS_MAX: usize = 20_000;
 
 /// `<topic>/<until>`, in the file of names.

@@ -65,7 +65,7 @@ impl ReadyCounts {
         self.library
     }
 
-    /// Notes a new connection. The others make room for it, unless they have only 1.
+    /// Notes a new connection. The others lower their RDY for it, but not below 1.
     pub(crate) fn connected(&mut self, node: usize, now: u64) {
         let new =
             Connection { rdy: 0, sent_rdy: 0, rdy_since: now, last_message_at: now, busy_until: 0 };
