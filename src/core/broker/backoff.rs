@@ -22,13 +22,13 @@ impl Backoff {
     /// The delays after a lost worker, in a channel whose policy says nothing about failures.
     ///
     /// go-nsq, pynsq and gnsq finish a sixth delivery without running it. With these delays that
-    /// comes after five minutes, as with nsqd. Two deployments in a row cost no delay.
-    pub(crate) const LOST_DELAYS: Self = {
-        let mut millis = [0; Self::DELAYS_MAX];
-        millis[2] = 60_000;
-        millis[3] = 120_000;
-        Self { millis, len: 4 }
-    };
+    /// comes after five timeouts, as with nsqd. Two deployments in a row cost no delay.
+    pub(crate) fn after_lost_worker(msg_timeout: Duration) -> Self {
+        // A long timeout is meant for long jobs, and five minutes are enough for a rollback.
+        let timeout = msg_timeout.min(Duration::from_secs(60));
+        Self::new(&[Duration::ZERO, Duration::ZERO, timeout, 2 * timeout])
+            .expect("these delays are few and short")
+    }
 
     /// Returns `None` if there is no delay, or if the delays are too many or too long.
     pub fn new(delays: &[Duration]) -> Option<Self> {

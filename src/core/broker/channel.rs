@@ -500,10 +500,11 @@ impl Channel {
         let why = if is_exiting { Disconnect::Stop } else { disconnect_of(&consumer) };
         self.lose_leases(id, why, now);
 
+        let end = End::Lost(why, consumer.msg_timeout());
         let in_flight = self.pending.in_flight().len();
         for message in consumer.pending_ids() {
             // The list also has messages that the consumer has answered.
-            let _ = self.end_delivery(message, id, End::Lost(why), now);
+            let _ = self.end_delivery(message, id, end, now);
         }
         let returned = (in_flight - self.pending.in_flight().len()) as u64;
         debug_assert_eq!(returned, consumer.in_flight(), "each message has a deadline");

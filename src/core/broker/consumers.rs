@@ -623,6 +623,10 @@ impl Consumer {
         self.is_canary
     }
 
+    pub(crate) const fn msg_timeout(&self) -> Duration {
+        self.msg_timeout
+    }
+
     pub(crate) const fn has_one_message(&self) -> bool {
         self.unanswered() == 1
     }

@@ -35,8 +35,8 @@ pub(crate) enum End {
     Recalled,
     /// Nothing was heard of its lease in time.
     LeaseExpired,
-    /// The worker's connection has ended.
-    Lost(Disconnect),
+    /// The worker's connection has ended. It had this `msg_timeout`.
+    Lost(Disconnect, Duration),
 }
 
 impl Job {
@@ -85,7 +85,7 @@ impl Job {
                 (self.without_suspicion(), Duration::ZERO)
             }
             End::Requeued(delay) => (self.without_suspicion(), delay.max(backoff(self))),
-            End::TimedOut | End::Lost(_) if mutant!(BackoffOnlyAfterRequeue) => {
+            End::TimedOut | End::Lost(..) if mutant!(BackoffOnlyAfterRequeue) => {
                 (self.without_suspicion(), Duration::ZERO)
             }
             End::TimedOut => (self.without_suspicion(), backoff(self)),
@@ -95,12 +95,12 @@ impl Job {
                 let job = self.interrupted(rules.max_attempts);
                 (job, backoff(job))
             }
-            End::Lost(Disconnect::WorkerWithOne | Disconnect::WorkerWithSeveral)
+            End::Lost(Disconnect::WorkerWithOne | Disconnect::WorkerWithSeveral, timeout)
                 if rules.uses_lost_delays() =>
             {
-                (self, Backoff::LOST_DELAYS.delay(id, self.attempts))
+                (self, Backoff::after_lost_worker(timeout).delay(id, self.attempts))
             }
-            End::Lost(why) => {
+            End::Lost(why, _) => {
                 let (job, has_failed) = self.lost(why, rules);
                 (job, if has_failed { backoff(job) } else { Duration::ZERO })
             }
@@ -136,6 +136,7 @@ impl Job {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::edge_tests::MINUTE;
 
     #[test]
     fn only_a_failure_of_the_job_itself_ends_its_last_attempt() {
@@ -143,9 +144,9 @@ mod tests {
         for (end, attempts) in [
             (End::Requeued(Duration::from_secs(60)), 3),
             (End::TimedOut, 3),
-            (End::Lost(Disconnect::WorkerWithOne), 3),
-            (End::Lost(Disconnect::WorkerWithSeveral), 2),
-            (End::Lost(Disconnect::Stop), 2),
+            (End::Lost(Disconnect::WorkerWithOne, MINUTE), 3),
+            (End::Lost(Disconnect::WorkerWithSeveral, MINUTE), 2),
+            (End::Lost(Disconnect::Stop, MINUTE), 2),
             (End::LeaseExpired, 2),
             (End::Recalled, 2),
         ] {
@@ -163,19 +164,29 @@ mod tests {
     #[test]
     fn a_crash_loop_brings_no_sixth_delivery_within_five_minutes() {
         for why in [Disconnect::WorkerWithOne, Disconnect::WorkerWithSeveral] {
-            assert_eq!(minutes_after(End::Lost(why), &Rules::default()), [0, 0, 1, 2, 2]);
+            assert_eq!(minutes_after(End::Lost(why, MINUTE), &Rules::default()), [0, 0, 1, 2, 2]);
         }
+    }
+
+    #[test]
+    fn a_short_timeout_shortens_those_delays_and_a_long_one_does_not_lengthen_them() {
+        let after = |timeout| End::Lost(Disconnect::WorkerWithSeveral, timeout);
+        assert_eq!(minutes_after(after(15 * MINUTE), &Rules::default()), [0, 0, 1, 2, 2]);
+
+        let end = after(Duration::from_secs(1));
+        let delay = |attempts| Job::with_attempts(attempts).settle(1, end, &Rules::default()).1;
+        assert_eq!([1, 2, 3, 4, 5].map(|attempts| delay(attempts).as_secs()), [0, 0, 1, 2, 2]);
     }
 
     #[test]
     fn a_stop_a_lost_gateway_and_a_policy_return_messages_without_those_delays() {
         for why in [Disconnect::Stop, Disconnect::Gateway] {
-            assert_eq!(minutes_after(End::Lost(why), &Rules::default()), [0; 5]);
+            assert_eq!(minutes_after(End::Lost(why, MINUTE), &Rules::default()), [0; 5]);
         }
         let with_backoff = Rules { backoff: Backoff::new(&[Duration::ZERO]), ..Rules::default() };
         let with_limit = Rules { max_attempts: Some(9), ..Rules::default() };
         for rules in [with_backoff, with_limit] {
-            assert_eq!(minutes_after(End::Lost(Disconnect::WorkerWithOne), &rules), [0; 5]);
+            assert_eq!(minutes_after(End::Lost(Disconnect::WorkerWithOne, MINUTE), &rules), [0; 5]);
         }
     }
 }

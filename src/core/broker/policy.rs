@@ -97,7 +97,7 @@ impl Rules {
         }
     }
 
-    /// Whether the messages of a lost worker wait for [`Backoff::LOST_DELAYS`]. A policy with
+    /// Whether the messages of a lost worker wait for [`Backoff::after_lost_worker`]. A policy with
     /// `backoff` or `max_attempts` has its own answer to a crash loop.
     pub(crate) fn uses_lost_delays(&self) -> bool {
         mutant!(ReturnsLostMessagesAtOnce, return false);

@@ -160,6 +160,11 @@ impl JobLease {
         self.attempts
     }
 
+    /// The time that each touch gives the delivery.
+    pub const fn timeout(&self) -> Duration {
+        self.deadlines.timeout
+    }
+
     /// When the delivery times out.
     pub const fn deadline(&self) -> Moment {
         self.deadlines.next

@@ -12,8 +12,8 @@ use crate::world::nanos;
 
 const OUTLASTS_CRASH_LOOP: Rule = Rule::new("J6", "outlasts-crash-loop");
 
-/// The time that nsqd gives an operator until libraries give up: five timeouts of a minute.
-const TIME_TO_REPAIR: Duration = Duration::from_secs(300);
+/// nsqd's default `msg_timeout`. A longer one gives an operator no more time here.
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 struct Crashes {
@@ -38,12 +38,15 @@ impl CrashLoops {
         &self,
         to: Subscription,
         message: Delivered,
+        msg_timeout: Duration,
         now: u64,
     ) -> Result<(), Violation> {
         let Delivered { number, attempts, .. } = message;
         let Some(crashes) = self.0.get(&(to.node, number, to.channel)) else { return Ok(()) };
         let is_given_up = attempts > ATTEMPTS_MAX && crashes.count >= ATTEMPTS_MAX;
-        if !is_given_up || now >= crashes.since + nanos(TIME_TO_REPAIR) {
+        // That is the time which nsqd gives an operator until libraries give up.
+        let time_to_repair = msg_timeout.min(TIMEOUT_MAX) * ATTEMPTS_MAX.into();
+        if !is_given_up || now >= crashes.since + nanos(time_to_repair) {
             return Ok(());
         }
         let after = Duration::from_nanos(now - crashes.since);

@@ -151,7 +151,7 @@ impl Channel {
                 End::Requeued(delay)
             }
             Outcome::Unseen => End::Recalled,
-            Outcome::Lost(why) => End::Lost(why),
+            Outcome::Lost(why) => End::Lost(why, lease.timeout()),
         };
         pending.job = Some(pending.job.unwrap_or_default().at_attempt(lease.attempts()));
         self.end_lease(pending, end, now);

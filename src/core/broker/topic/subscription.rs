@@ -72,8 +72,8 @@ impl<D: Disk> Topic<D> {
         if delayed > 0 && found.rules().uses_lost_delays() {
             warn!(
                 topic = %self.name, channel, messages = delayed,
-                "consumers were lost again and again with these messages, which now wait for a \
-                 minute or two; `grapevine retry` ends the wait"
+                "consumers were lost again and again with these messages, which now wait for up \
+                 to two minutes; `grapevine retry` ends the wait"
             );
         }
         let was_last = was_subscribed && found.consumers().len() == 0;

@@ -103,7 +103,7 @@ impl World<'_> {
         let policies =
             b.workers.as_ref().map_or(std::slice::from_ref(&b.rules), |it| it.policies());
         if policies.iter().all(is_silent)
-            && let Err(violation) = b.crash_loops.check(to, message, self.now)
+            && let Err(violation) = b.crash_loops.check(to, message, b.plan.msg_timeout, self.now)
         {
             b.broken_rule.get_or_insert(violation);
         }
