@@ -62,7 +62,11 @@ impl World<'_> {
     pub(super) fn start_replication(&mut self, b: &mut Brokers, index: usize) -> Result {
         let host = &mut b.hosts[index];
         let node = &self.nodes[index];
-        host.last_id = node.id;
+        let last_id = std::mem::replace(&mut host.last_id, node.id);
+        // A disk that has gone back to before its first start has lost its id too.
+        if ![node.id, Default::default()].contains(&last_id) && !b.dead_ids.contains(&last_id) {
+            b.dead_ids.push(last_id);
+        }
         host.leaving = Leaving::No;
         host.is_draining = false;
         host.stop = None;

@@ -16,6 +16,7 @@ use crate::broker::requests::{QUIET_TOPIC, SKEW_NS_MAX, UNANSWERED_NS};
 use crate::broker::{Brokers, CLUSTER_REQUEST, LocalTopic, NameChange, names};
 use crate::oracle::violation;
 use crate::plan::{Fault, TimedFault};
+use crate::trace::What;
 use crate::world::{World, nanos, pause};
 
 /// When the first request is made. Without a fault, all nodes have joined by then.
@@ -140,6 +141,8 @@ impl World<'_> {
         if request == Request::Empty {
             b.promises.emptied(topic, channel, self.now + UNANSWERED_NS);
         }
+        let line = format!("gets the request {request:?} for {}", queue(topic, channel));
+        self.record(Some(index), What::Decision { line });
         b.requests.made(self.now, (at, channel), request, self.nodes.len());
         self.on_machine(b, index, |it| Executor::new(it).request(&queue(topic, channel), request));
         Ok(())

@@ -62,7 +62,12 @@ impl World<'_> {
     ) -> Result {
         let Some(process) = &mut b.hosts[at.node].process else { return Ok(()) };
         let now = self.broker_now(at.node);
-        let backlog = |it: &Process| Some(it.topic(at.topic)?.lock().stats(now, &|_| false).depth);
+        // Any read applies the topic's limits, and Q1 checks what these drop.
+        let backlog = |process: &Process| {
+            let mut core = process.topic(at.topic)?.lock();
+            let dropped = core.limit_stats().topic;
+            Some(core.stats(now, &|_| false).depth + dropped.overflow + dropped.expired)
+        };
         let Some(before) = backlog(process) else { return Ok(()) };
         work(process).map_err(|error| unreadable(at.node, at.topic, &error))?;
         let after = backlog(process).unwrap_or(0);
