@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_protocol::{Moment, is_ephemeral};
+use grapevine_protocol::{ChannelName, Moment, is_ephemeral};
 
 use crate::NodeId;
 use crate::catalogue::{Catalogue, MissedChannel};
@@ -121,6 +121,23 @@ impl Registrar<'_> {
     pub fn register_new_topic(&mut self, topic: &str) {
         self.register(ProducerId::NSQD, topic, None);
         self.catalogue.note_created_topic(&Key::new(ProducerId::NSQD, topic, ""));
+    }
+
+    /// Registers a channel that this node's nsqd has just created. It lacks the messages from
+    /// before the wall time `lacks_before`.
+    pub fn register_new_channel(&mut self, topic: &str, channel: &str, lacks_before: Option<i64>) {
+        self.register(ProducerId::NSQD, topic, Some(channel));
+        let name = Key::new(ProducerId::NAMES, topic, channel);
+        self.catalogue.note_created_channel(&name, lacks_before);
+    }
+
+    /// Registers a topic that this node's nsqd has loaded from its disk, with all its channels.
+    pub fn register_loaded_topic(&mut self, topic: &str, channels: &[ChannelName]) {
+        self.register(ProducerId::NSQD, topic, None);
+        for channel in channels {
+            self.register(ProducerId::NSQD, topic, Some(channel));
+        }
+        self.catalogue.note_loaded_topic(topic);
     }
 
     /// Notes that a subscription creates a channel at this node's nsqd, before that is registered.

@@ -71,9 +71,14 @@ impl ClusterLink {
         self.tell_lookupds(|wanted| wanted.topic_created(topic));
     }
 
-    pub(crate) fn topic_loaded(&self, topic: &TopicName) {
-        self.handle.topic_created(topic);
-        self.tell_lookupds(|wanted| wanted.topic_created(topic));
+    pub(crate) fn topic_loaded(&self, topic: &TopicName, channels: &[ChannelName]) {
+        self.handle.write(|own| own.register_loaded_topic(topic, channels));
+        self.tell_lookupds(|wanted| {
+            wanted.topic_created(topic);
+            for channel in channels {
+                wanted.channel_created(topic, channel);
+            }
+        });
     }
 
     pub(crate) fn topic_deleted(&self, topic: &TopicName) {
@@ -81,8 +86,13 @@ impl ClusterLink {
         self.tell_lookupds(|wanted| wanted.topic_deleted(topic));
     }
 
-    pub(crate) fn channel_created(&self, topic: &TopicName, channel: &ChannelName) {
-        self.handle.channel_created(topic, channel);
+    pub(crate) fn channel_created(
+        &self,
+        topic: &TopicName,
+        channel: &ChannelName,
+        lacks_before: Option<i64>,
+    ) {
+        self.handle.write(|own| own.register_new_channel(topic, channel, lacks_before));
         self.tell_lookupds(|wanted| wanted.channel_created(topic, channel));
     }
 

@@ -14,7 +14,8 @@
 //!
 //! In the first row the consumer has chosen its nodes, as the consumer of a shard does. The times
 //! that were judged are stored, so a restart brings neither such a channel nor one that was deleted
-//! at this node.
+//! at this node. Any other channel that a topic lacks at the start is judged again, because a power
+//! failure may have taken it.
 //!
 //! A topic that this node has created before it met its cluster has missed all of its channels.
 
@@ -31,11 +32,14 @@ use super::Catalogue;
 use super::names::name_of;
 use crate::NodeId;
 use crate::cluster::ClusterTime;
-use crate::node_state::{Key, Name, ProducerId, Value};
+use crate::node_state::{Key, Name, NodeState, ProducerId, Value};
 
 /// A channel is late if this node hears of it so long after its creation. That finds the network
 /// partitions that end before any member counts as down.
 const LATE_AFTER_NS: i64 = 1_000_000_000;
+
+/// Two times of creation that are closer than this may be those of one consumer at two nodes.
+const SAME_SUBSCRIPTION_NS: i64 = 1_000_000_000;
 
 /// How long a change of this node may take to reach a lookup, and a subscription to come back.
 const FOUND_AFTER: Duration = Duration::from_secs(3);
@@ -54,7 +58,7 @@ const LONG_AGO: i64 = 1;
 pub struct MissedChannel {
     name: Key,
     created: TimeRange,
-    created_here_at: Option<i64>,
+    lacks_before: Option<i64>,
 }
 
 impl MissedChannel {
@@ -73,9 +77,10 @@ impl MissedChannel {
         self.created.first()
     }
 
-    /// The time of creation that it has at this node, if it has one.
-    pub const fn created_here_at(&self) -> Option<i64> {
-        self.created_here_at
+    /// The time before which the channel lacks the messages here, if a later subscription has
+    /// created it at this node.
+    pub fn lacks_before(&self) -> Option<i64> {
+        self.lacks_before.filter(|it| it.saturating_sub(self.created_at()) > SAME_SUBSCRIPTION_NS)
     }
 }
 
@@ -163,7 +168,7 @@ impl Catalogue {
         let missed = self.creations.missed.iter().map(|(name, created)| MissedChannel {
             name: name.clone(),
             created: *created,
-            created_here_at: self.own_creation_time(name),
+            lacks_before: self.creations.times.lacks_before(name),
         });
         missed.collect()
     }
@@ -173,6 +178,18 @@ impl Catalogue {
         if self.creations.missed.get(&channel.name) == Some(&channel.created) {
             self.creations.missed.remove(&channel.name);
             self.creations.times.note_judged(&channel.name, channel.created);
+        }
+        // A deletion or an emptying may have ended the gap meanwhile.
+        let times = &mut self.creations.times;
+        if channel.lacks_before().is_some_and(|it| Some(it) == times.lacks_before(&channel.name)) {
+            times.set_lacks_before(&channel.name, Some(channel.created_at()));
+        }
+    }
+
+    /// Notes the time before which a new channel of this node's nsqd lacks the messages.
+    pub(crate) fn note_created_channel(&mut self, name: &Key, lacks_before: Option<i64>) {
+        if name.is_durable() {
+            self.creations.times.set_lacks_before(name, lacks_before);
         }
     }
 
@@ -224,6 +241,25 @@ impl Catalogue {
         if self.creations.joined_at.is_none() && topic.is_durable() {
             self.creations.times.note_created_alone(&topic.topic);
         }
+        // A power failure may have taken the whole topic.
+        self.forget_judged(&topic.topic);
+    }
+
+    /// Notes that this node has loaded a topic, and has registered its channels.
+    pub(crate) fn note_loaded_topic(&mut self, topic: &str) {
+        if !self.forget_judged(topic) {
+            return;
+        }
+        // These states have come while the topics were loading.
+        for owner in self.other_owners(topic) {
+            let entries = self.node_state(owner).into_iter().flat_map(|it| it.topic(topic));
+            let keys = Vec::from_iter(entries.map(|(key, _)| key.clone()));
+            self.note_arrivals(owner, &keys, None);
+        }
+    }
+
+    fn forget_judged(&mut self, topic: &str) -> bool {
+        self.creations.times.forget_judged(topic, |name| !nsqd_has(&self.own, name))
     }
 
     /// Notes that this node's nsqd takes no more subscriptions, although lookups still list it.
@@ -260,6 +296,9 @@ impl Catalogue {
             let own = self.own.registrations(&name);
             let time = own.filter_map(|(_, entry)| entry.value.as_ref()?.time()).min();
             self.creations.times.set_own(&name, time);
+            if nsqd_has(&self.own, &name) {
+                self.creations.times.set_left_alone(&name, false);
+            }
         } else if key.is_durable() && key.producer == ProducerId::NSQD && value.is_some() {
             self.creations.new_topics.insert(key.topic.clone(), now);
         }
@@ -297,7 +336,9 @@ impl Catalogue {
             } else if self.is_missed(&arrival, now) {
                 self.creations.missed.insert(arrival.name, time);
             } else {
+                let lacks_channel = !nsqd_has(&self.own, &arrival.name);
                 self.creations.times.note_judged(&arrival.name, time);
+                self.creations.times.set_left_alone(&arrival.name, lacks_channel);
                 self.creations.left_alone.entry(arrival.name).or_insert((time, now.at));
             }
         }
@@ -334,6 +375,10 @@ impl Catalogue {
         creations.missed.retain(|name, _| self.knows_name(name));
         self.creations = creations;
     }
+}
+
+fn nsqd_has(own: &NodeState, name: &Key) -> bool {
+    own.get(&Key { producer: ProducerId::NSQD, ..name.clone() }).is_some()
 }
 
 #[cfg(test)]

@@ -103,6 +103,9 @@ pub struct Channel {
     /// Where the channel began in the own log, if this process has created it. An emptying or a
     /// seek sets this to the log's beginning, because the channel then lacks no earlier message.
     began_at: Option<Position>,
+    /// The wall time before which it lacks the messages, if this process has created it after the
+    /// topic's first release. `i64::MAX`: it lacks all that came before its creation.
+    lacks_before: Option<i64>,
     /// Messages in flight, deferred or ready again.
     pending: PendingMessages,
     /// The channel's saved state in chapters that the topic does not deliver yet.
@@ -146,6 +149,7 @@ impl Channel {
         Self {
             cursors: ChannelCursors::new(next),
             began_at: None,
+            lacks_before: None,
             pending: PendingMessages::default(),
             inactive: BTreeMap::new(),
             compacted_ids: BTreeSet::new(),

@@ -4,7 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use grapevine_protocol::ChannelName;
 use grapevine_storage::{ChapterName, LogId, SavedChapter};
+
+use crate::topic::late_channels::Gap;
 
 /// What this node writes to a chapter. A topic has at most one open chapter for each.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -22,6 +25,8 @@ pub(crate) struct Chapters {
     inactive: BTreeMap<LogId, SavedChapter>,
     /// Chapters of the last process that channels with `in_order` wait for.
     awaited: BTreeSet<ChapterName>,
+    /// What late channels lack of the inactive chapters.
+    gaps: BTreeMap<ChapterName, BTreeMap<ChannelName, Gap>>,
     /// The chapter of an export that has not ended (see `topic::export`).
     exporting: Option<(LogId, SavedChapter)>,
     /// The highest id that any log of the topic has had.
@@ -35,6 +40,7 @@ impl Chapters {
             open_for_compaction: None,
             inactive: BTreeMap::new(),
             awaited: BTreeSet::new(),
+            gaps: BTreeMap::new(),
             exporting: None,
             last_log_id: LogId::COMPACTED,
         }
@@ -129,7 +135,20 @@ impl Chapters {
         for saved in self.inactive.values_mut() {
             saved.deleted.insert(channel.to_owned(), u64::MAX);
         }
+        for gaps in self.gaps.values_mut() {
+            gaps.remove(channel);
+        }
         !self.inactive.is_empty()
+    }
+
+    /// Notes that a channel lacks the records which an inactive chapter has got in a gap.
+    pub(crate) fn await_gap(&mut self, name: ChapterName, channel: &ChannelName, gap: Gap) {
+        let gaps = self.gaps.entry(name).or_default();
+        gaps.entry(channel.clone()).and_modify(|it| *it = it.joined(gap)).or_insert(gap);
+    }
+
+    pub(crate) fn take_gaps(&mut self, name: ChapterName) -> BTreeMap<ChannelName, Gap> {
+        self.gaps.remove(&name).unwrap_or_default()
     }
 
     /// Whether channels with `in_order` must wait.

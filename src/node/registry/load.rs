@@ -71,10 +71,7 @@ impl Registry {
     }
 
     fn loaded(&self, topic: Arc<Topic>) {
-        self.cluster.topic_loaded(topic.name());
-        for channel in topic.channels().names() {
-            self.cluster.channel_created(topic.name(), &channel);
-        }
+        self.cluster.topic_loaded(topic.name(), &topic.channels().names());
         topic.expire();
         self.active.insert(&topic);
         self.topics.insert(topic.name().clone(), topic);

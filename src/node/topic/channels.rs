@@ -59,7 +59,6 @@ impl<'a> Channels<'a> {
     /// are away, because its consumer cannot find these.
     fn create_subscribed(self, channel: &ChannelName) {
         let created = self.add_with_lost(vec![channel.clone()]);
-        // The time is taken only now, so that the channel has each message that is not older.
         if created.contains(channel) && !channel.is_ephemeral() {
             let gossip = self.topic.registry.cluster().handle();
             gossip.write(|own| own.expect_subscribed_channel(&self.topic.name, channel));
@@ -147,7 +146,8 @@ impl<'a> Channels<'a> {
             // true, even if the channel is created and deleted at the same time.
             topic.core.unless_gone(|| {
                 if self.contains(channel) {
-                    topic.registry.cluster().channel_created(&topic.name, channel);
+                    let lacks_before = topic.core.lock().lacks_before(channel, topic.now());
+                    topic.registry.cluster().channel_created(&topic.name, channel, lacks_before);
                 }
             });
         }

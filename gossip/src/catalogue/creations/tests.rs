@@ -1,3 +1,5 @@
+use grapevine_protocol::ChannelName;
+
 use super::*;
 use crate::catalogue::StoredNames;
 use crate::config::Timings;
@@ -38,10 +40,22 @@ impl Node {
         self.registrar().set_producer_info(Producer { tcp_port: 1, ..Producer::default() });
     }
 
-    fn restarted(&self) -> Self {
+    /// The next process, before it has loaded its topics.
+    fn loading(&self) -> Self {
         let file = self.catalogue.names_to_store(std::iter::empty(), true).text();
-        let mut node = Self::starting(&file, self.now.wall_ns + 5 * SECOND);
-        node.serve();
+        Self::starting(&file, self.now.wall_ns + 5 * SECOND)
+    }
+
+    fn load(&mut self, channels: &[&str]) {
+        let channels = Vec::from_iter(channels.iter().map(|it| ChannelName::new(*it).unwrap()));
+        self.registrar().register_loaded_topic("t", &channels);
+        self.serve();
+        self.catalogue.review_arrivals(self.now);
+    }
+
+    fn restarted(&self) -> Self {
+        let mut node = self.loading();
+        node.load(&[]);
         node
     }
 
@@ -73,8 +87,9 @@ impl Node {
     }
 
     fn subscribe(&mut self, channel: &str) {
+        let now_ns = self.now.wall_ns;
         self.registrar().expect_subscribed_channel("t", channel);
-        self.registrar().register(ProducerId::NSQD, "t", Some(channel));
+        self.registrar().register_new_channel("t", channel, Some(now_ns));
     }
 
     fn announced_time(&self, channel: &str) -> Option<i64> {
@@ -149,10 +164,32 @@ fn a_missed_channel_is_found_again_after_a_crash_unless_it_was_settled() {
     let created_at = node.now.wall_ns - 2 * SECOND;
     node.hear_of("c", Some(created_at));
     for expected in [&["c"][..], &[]] {
-        node = node.restarted();
+        node = node.loading();
+        node.load(&["c"]);
         node.hear_of("c", Some(created_at));
         assert_eq!(node.take_missed(), expected);
     }
+}
+
+#[test]
+fn a_channel_that_a_power_failure_has_taken_is_missed_again() {
+    let mut node = Node::settled();
+    let created_at = node.hear_at_once("c");
+    node.subscribe("c");
+
+    let mut hears_later = node.restarted();
+    hears_later.hear_of("c", Some(created_at));
+    assert_eq!(hears_later.take_missed(), ["c"]);
+
+    let mut hears_first = node.loading();
+    hears_first.hear_of("c", Some(created_at));
+    hears_first.load(&[]);
+    assert_eq!(hears_first.take_missed(), ["c"]);
+
+    let mut lacks_topic = node.loading();
+    lacks_topic.registrar().register_new_topic("t");
+    lacks_topic.hear_of("c", Some(created_at));
+    assert_eq!(lacks_topic.take_missed(), ["c"]);
 }
 
 #[test]
@@ -206,7 +243,14 @@ fn an_earlier_subscription_beyond_a_partition_is_missed_although_the_node_has_th
     let here = node.hear_at_once("c");
     node.hear_of("c", Some(earlier));
     let missed = node.catalogue.missed_channels();
-    assert_eq!((missed[0].created_at(), missed[0].created_here_at()), (earlier, Some(here)));
+    assert_eq!((missed[0].created_at(), missed[0].lacks_before()), (earlier, Some(here)));
+
+    // The next gap ends where this one began, also after a restart.
+    node.take_missed();
+    let mut node = node.loading();
+    node.load(&["c"]);
+    node.hear_of("c", Some(earlier - 5 * SECOND));
+    assert_eq!(node.catalogue.missed_channels()[0].lacks_before(), Some(earlier));
 }
 
 #[test]
@@ -248,7 +292,8 @@ fn the_entries_of_deleted_channels_go_after_a_week() {
 
 #[test]
 fn a_damaged_line_costs_no_other_time() {
-    let good = "#alone=t\n#channel=t/c/5/3/7/1\n";
-    let bad = "#alone=\n#channel=t/d/5/3/7\n#channel=t//5/3/7/1\n#channel=t/e/x/3/7/1\n";
+    let good = "#alone=t\n#channel=t/c/5/3/7/1/4/true\n";
+    let bad =
+        "#alone=\n#channel=t/d/5/3/7\n#channel=t//5/3/7/1/4/true\n#channel=t/e/x/3/7/1/4/true\n";
     assert_eq!(StoredNames::parse(&format!("{bad}{good}")).text(), good);
 }

@@ -14,7 +14,8 @@ const CHANNELS_MAX: usize = 65_536;
 /// during the deletion may announce the channel again.
 const GONE_KEPT_NS: i64 = 7 * 24 * 3600 * 1_000_000_000;
 
-/// `<topic>/<channel>/<own time>/<first judged>/<last judged>/<cleared>`, with 0 for none.
+/// `<topic>/<channel>/<own time>/<first judged>/<last judged>/<cleared>/<lacks before>/<left alone>`.
+/// A time of 0 stands for none.
 const CHANNEL_LINE: &str = "#channel=";
 const ALONE_LINE: &str = "#alone=";
 
@@ -52,6 +53,10 @@ struct ChannelTimes {
     judged: Option<TimeRange>,
     /// When this node last deleted or emptied the channel; 0: never.
     cleared_at: i64,
+    /// The time by this node's clock before which its channel lacks the messages.
+    lacks_before: Option<i64>,
+    /// Whether this node lacks the channel because its consumer has chosen other nodes.
+    is_left_alone: bool,
 }
 
 impl ChannelTimes {
@@ -108,11 +113,43 @@ impl CreationTimes {
         });
     }
 
+    pub(super) fn lacks_before(&self, name: &Key) -> Option<i64> {
+        self.channels.get(name)?.lacks_before
+    }
+
+    pub(super) fn set_lacks_before(&mut self, name: &Key, time: Option<i64>) {
+        if self.lacks_before(name) != time {
+            self.change(name, |known| known.lacks_before = time);
+            self.own_revision += 1;
+        }
+    }
+
+    pub(super) fn set_left_alone(&mut self, name: &Key, is_left_alone: bool) {
+        if self.channels.get(name).is_some_and(|known| known.is_left_alone != is_left_alone) {
+            self.change(name, |known| known.is_left_alone = is_left_alone);
+        }
+    }
+
+    /// Makes the times new again of each channel that a topic lacks without a reason. Returns
+    /// whether there was such a channel.
+    pub(super) fn forget_judged(&mut self, topic: &str, lacks: impl Fn(&Key) -> bool) -> bool {
+        let revision = self.seen_revision;
+        let from_first = self.channels.range_mut(Key::new(ProducerId::NAMES, topic, "")..);
+        for (name, known) in from_first.take_while(|(name, _)| *name.topic == *topic) {
+            if known.judged.is_some() && !known.is_left_alone && lacks(name) {
+                known.judged = None;
+                self.seen_revision += 1;
+            }
+        }
+        self.seen_revision != revision
+    }
+
     pub(super) fn note_cleared(&mut self, name: &Key, now_ns: i64) {
         self.change(name, |known| {
             // The clock of the node that has created the channel may be ahead.
             known.cleared_at = now_ns.max(known.last()).max(known.own.unwrap_or(0));
             known.judged = None;
+            known.lacks_before = None;
         });
     }
 
@@ -156,9 +193,11 @@ impl CreationTimes {
     pub(in crate::catalogue) fn lines(&self) -> impl Iterator<Item = String> {
         let alone = self.created_alone.iter().map(|topic| format!("{ALONE_LINE}{topic}\n"));
         alone.chain(self.channels.iter().map(|(Key { topic, channel, .. }, known)| {
-            let own = known.own.unwrap_or(0);
-            let TimeRange { first, last } = known.judged.unwrap_or(TimeRange::at(0));
-            format!("{CHANNEL_LINE}{topic}/{channel}/{own}/{first}/{last}/{}\n", known.cleared_at)
+            let ChannelTimes { own, judged, cleared_at, lacks_before, is_left_alone } = known;
+            let TimeRange { first, last } = judged.unwrap_or(TimeRange::at(0));
+            let [own, lacks_before] = [own, lacks_before].map(|time| time.unwrap_or(0));
+            let times = format!("{own}/{first}/{last}/{cleared_at}/{lacks_before}");
+            format!("{CHANNEL_LINE}{topic}/{channel}/{times}/{is_left_alone}\n")
         }))
     }
 
@@ -181,7 +220,9 @@ impl CreationTimes {
 }
 
 fn parse_channel(text: &str) -> Option<(Key, ChannelTimes)> {
-    let [topic, channel, own, first, last, cleared_at] = Vec::from_iter(text.split('/'))[..] else {
+    let fields = Vec::from_iter(text.split('/'));
+    let [topic, channel, own, first, last, cleared_at, lacks_before, is_left_alone] = fields[..]
+    else {
         return None;
     };
     let name = Key::new(ProducerId::NAMES, topic, channel);
@@ -190,6 +231,8 @@ fn parse_channel(text: &str) -> Option<(Key, ChannelTimes)> {
         own: Some(own.parse().ok()?).filter(|time| *time != 0),
         judged: Some(judged).filter(|it| it.first != 0),
         cleared_at: cleared_at.parse().ok()?,
+        lacks_before: Some(lacks_before.parse().ok()?).filter(|time| *time != 0),
+        is_left_alone: is_left_alone.parse().ok()?,
     };
     (name.is_valid() && name.is_durable() && !channel.is_empty()).then_some((name, known))
 }

@@ -113,8 +113,6 @@ pub(super) struct TopicLedger {
     pub(super) channels: BTreeSet<u32>,
     /// Channels in the last checkpoint.
     pub(super) saved_channels: BTreeSet<u32>,
-    /// Channels that the present process has found at its start.
-    pub(super) loaded_channels: BTreeSet<u32>,
     /// Whether a checkpoint has the topic.
     pub(super) is_saved: bool,
     pub(super) messages: BTreeMap<u64, Message>,

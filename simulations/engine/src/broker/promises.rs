@@ -21,8 +21,7 @@ struct Promise {
     subscribed_at: u64,
     /// No earlier message is promised. An emptying makes this later.
     covers_from: u64,
-    /// The running machines that the first consumer has left out, as that of a shard does, and
-    /// those from whose disks a fault has taken the channel.
+    /// The running machines that the first consumer has left out, as that of a shard does.
     left_out: BTreeSet<MachineAt>,
     /// The nodes that have created the channel in its first second, and still know when.
     first_nodes: BTreeSet<usize>,
@@ -38,6 +37,8 @@ pub(crate) struct Gap {
     pub(crate) stored_at: u64,
     /// Whether it has replicas or a home, or a drain may have moved it.
     pub(crate) may_be_in_chapter: bool,
+    /// Whether its node lacked a running member then.
+    pub(crate) was_apart: bool,
     /// When it was first missing from the disk of its node.
     pub(crate) removed_at: Option<u64>,
 }
@@ -82,12 +83,13 @@ impl Promises {
         }
     }
 
-    /// Notes a fault after which a node may start without the times of its channels. The others
-    /// then take its new state for the truth, so the promise ends with the last such time.
-    pub(crate) fn may_forget_times(&mut self, node: usize) {
+    /// Notes a fault that may take the times of its channels from a node. A promise ends with the
+    /// last such time. Other nodes still have the times of the `known` channels.
+    pub(crate) fn may_forget_times(&mut self, node: usize, known: &BTreeSet<(u32, u32)>) {
         let mut ended = BTreeSet::new();
         for (&queue, promise) in &mut self.promises {
-            if promise.first_nodes.remove(&node) && promise.first_nodes.is_empty() {
+            promise.first_nodes.remove(&node);
+            if promise.first_nodes.is_empty() && !known.contains(&queue) {
                 ended.insert(queue);
             }
         }
@@ -114,13 +116,6 @@ impl Promises {
         self.gaps.retain(|gap| !is_meant(gap.at.topic, gap.channel));
         for (_, promise) in self.promises.iter_mut().filter(|((of, it), _)| is_meant(*of, *it)) {
             promise.covers_from = promise.covers_from.max(until);
-        }
-    }
-
-    /// Notes that a machine has started with a topic, but without a channel that this had.
-    pub(crate) fn channel_lost(&mut self, machine: MachineAt, topic: u32, channel: u32) {
-        if let Some(promise) = self.promises.get_mut(&(topic, channel)) {
-            promise.left_out.insert(machine);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grapevine_broker::{Now, PublishError};
-use grapevine_gossip::{NodeId, ProducerId};
+use grapevine_gossip::NodeId;
 use grapevine_hooks::decisions;
 use grapevine_protocol::Moment;
 
@@ -126,6 +126,9 @@ impl World<'_> {
             self.check_member(node, member)?;
         }
         for (node, topic, channel, change) in changes {
+            let process = self.brokers.as_ref().and_then(|b| b.hosts[node].process.as_ref());
+            let now = self.broker_now(node);
+            let lacks_before = process.and_then(|it| it.lacks_before(topic, channel?, now));
             let topic = names::topic(topic);
             let channel = channel.map(names::channel);
             let channel = channel.as_deref();
@@ -133,8 +136,10 @@ impl World<'_> {
                 NameChange::Subscribed => {
                     registrar.own.expect_subscribed_channel(&topic, channel.unwrap_or_default())
                 }
-                NameChange::Created if channel.is_none() => registrar.register_new_topic(&topic),
-                NameChange::Created => registrar.register(ProducerId::NSQD, &topic, channel),
+                NameChange::Created => match channel {
+                    Some(channel) => registrar.register_new_channel(&topic, channel, lacks_before),
+                    None => registrar.register_new_topic(&topic),
+                },
                 NameChange::Deleted => registrar.delete(&topic, channel),
                 NameChange::Forgotten => registrar.own.forget_name(&topic, channel),
                 NameChange::DeletedInCluster => registrar.own.delete_name(&topic, channel),

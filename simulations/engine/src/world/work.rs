@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grapevine_gossip::registrar::Registrar;
 use grapevine_gossip::{NodeId, ProducerId};
-use grapevine_protocol::Moment;
+use grapevine_protocol::{ChannelName, Moment};
 
 use super::node::Name;
 use super::outputs::{OUTSIDE, Packet};
@@ -69,6 +69,20 @@ impl AuditedRegistrar<'_, '_> {
     pub(super) fn register_new_topic(&mut self, topic: &str) {
         self.did(Action::Registers { producer: ProducerId::NSQD, topic, channel: None });
         self.own.register_new_topic(topic);
+    }
+
+    /// The same for a channel.
+    pub(super) fn register_new_channel(&mut self, topic: &str, name: &str, lacks: Option<i64>) {
+        self.did(Action::Registers { producer: ProducerId::NSQD, topic, channel: Some(name) });
+        self.own.register_new_channel(topic, name, lacks);
+    }
+
+    /// The node's own nsqd has loaded a topic with these channels.
+    pub(super) fn register_loaded_topic(&mut self, topic: &str, channels: &[ChannelName]) {
+        for channel in [None].into_iter().chain(channels.iter().map(|it| Some(it.as_str()))) {
+            self.did(Action::Registers { producer: ProducerId::NSQD, topic, channel });
+        }
+        self.own.register_loaded_topic(topic, channels);
     }
 
     /// The node's own nsqd deletes a topic or a channel.

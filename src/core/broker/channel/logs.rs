@@ -118,6 +118,14 @@ impl Channel {
         self.began_at = Some(position);
     }
 
+    pub(crate) const fn lacks_before(&self) -> Option<i64> {
+        self.lacks_before
+    }
+
+    pub(crate) const fn set_lacks_before(&mut self, time: Option<i64>) {
+        self.lacks_before = time;
+    }
+
     /// Takes messages from before the position at which the channel began.
     pub(crate) fn receive_missed(
         &mut self,

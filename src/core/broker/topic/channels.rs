@@ -59,6 +59,9 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn insert_channel(&mut self, name: &ChannelName, now: Now) {
         let mut created = Channel::new(self.logs.own.high_watermark, &self.settings, now);
         created.set_began_at(self.logs.own.high_watermark);
+        let has_released = self.logs.iter().any(|(_, log)| log.high_watermark.seq > 0)
+            || !self.chapters.all_inactive().is_empty();
+        created.set_lacks_before(has_released.then_some(i64::MAX));
         let rules = self.limits.apply_to_channel(&self.name, name);
         created.set_rules(rules, &self.settings, self.chapters.is_any_awaited());
         if self.is_exporting() && !name.is_ephemeral() {

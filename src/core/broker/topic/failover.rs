@@ -286,6 +286,7 @@ impl<D: Disk> Topic<D> {
     /// Forgets an inactive chapter, because it is gone or another node is its primary.
     pub fn drop_inactive(&mut self, name: ChapterName) {
         self.stop_awaiting(name);
+        self.chapters.take_gaps(name);
         let Some(id) = self.chapters.inactive_id(name) else { return };
         self.chapters.remove_inactive(id);
         self.unsaved.chapters_changed();
@@ -439,6 +440,7 @@ impl<D: Disk> Topic<D> {
         let created = self.create_listed(id, now);
         self.attach_channels(id, &findings, now, wakes);
         self.release_all(now, wakes);
+        self.fill_awaited_gaps(name, id, now, wakes);
         Ok(created)
     }
 

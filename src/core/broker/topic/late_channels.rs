@@ -9,10 +9,11 @@ use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Disk, LogId, Position, ReplayMark};
+use grapevine_storage::{ChapterName, Disk, LogId, Position, ReplayMark};
 use tracing::warn;
 
 use super::cutoff::end_of_older;
+use super::look_ahead::look_ahead_in;
 use crate::chapter::Role;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
@@ -28,9 +29,6 @@ pub const CATCH_UP_MAX: Duration = Duration::from_secs(3600);
 /// message of its first second, and the clocks of two nodes may differ by the rest of that.
 const PROMPT_NS: i64 = 200_000_000;
 
-/// Two times of creation that are closer than this may be those of one consumer at two nodes.
-const SAME_SUBSCRIPTION_NS: i64 = 1_000_000_000;
-
 /// Most messages of a gap that a channel gets. Each takes memory until it is finished.
 const GAP_MESSAGES_MAX: usize = 1 << 20;
 
@@ -39,25 +37,35 @@ const GAP_MESSAGES_MAX: usize = 1 << 20;
 pub struct LateChannel {
     name: ChannelName,
     since: i64,
-    created_here_at: Option<i64>,
+    lacks_before: Option<i64>,
 }
 
 impl LateChannel {
     /// A channel that must get the messages from the wall time `since` on.
     pub const fn new(name: ChannelName, since: i64) -> Self {
-        Self { name, since, created_here_at: None }
+        Self { name, since, lacks_before: None }
     }
 
-    /// The same with the time at which the topic has got the channel, if that is known. After a
-    /// restart, nothing else says where the channel began.
+    /// The same with the stored result of [`Topic::lacks_before`]. After a restart, nothing else
+    /// says where the channel began.
     #[must_use]
-    pub fn created_here_at(self, created_here_at: Option<i64>) -> Self {
-        Self { created_here_at, ..self }
+    pub fn lacking_before(self, lacks_before: Option<i64>) -> Self {
+        Self { lacks_before, ..self }
     }
+}
 
-    /// The time at which the topic has got the channel, if a later subscription has created it.
-    fn own_later_time(&self) -> Option<i64> {
-        self.created_here_at.filter(|time| time.saturating_sub(self.since) > SAME_SUBSCRIPTION_NS)
+/// The wall times between which a channel lacks the messages.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Gap {
+    since: i64,
+    /// `None`: the channel is new here.
+    until: Option<i64>,
+}
+
+impl Gap {
+    pub(crate) fn joined(self, other: Self) -> Self {
+        let until = self.until.zip(other.until).map(|(one, other)| one.max(other));
+        Self { since: self.since.min(other.since), until }
     }
 }
 
@@ -81,10 +89,7 @@ impl<D: Disk> Topic<D> {
                 created.push(channel.name.clone());
             }
             if let Err(error) = self.catch_up(channel, is_new, now, wakes) {
-                warn!(
-                    topic = %self.name, channel = %channel.name, %error,
-                    "cannot read the messages that a new channel has missed"
-                );
+                self.warn_of_unread(&channel.name, &error);
             }
         }
         // Only now, so that each of them gets the backlog.
@@ -92,6 +97,15 @@ impl<D: Disk> Topic<D> {
             self.release_all(now, wakes);
         }
         created
+    }
+
+    /// The wall time before which a channel that has just been created lacks the messages. `None`:
+    /// it has them all.
+    ///
+    /// `now` must be from after the creation. The time of the creation itself is taken before the
+    /// lock, so a message that the channel lacks may have a later one.
+    pub fn lacks_before(&self, channel: &str, now: Now) -> Option<i64> {
+        Some(self.channels.get(channel)?.lacks_before()?.min(now.wall + 1))
     }
 
     fn catch_up(
@@ -110,9 +124,10 @@ impl<D: Disk> Topic<D> {
         // An export that is under way was planned without these messages, and would drop them.
         self.restart_export(now);
         let from = self.first_released_since(LogId::OWN, since, now)?;
-        if is_new {
-            self.begin_earlier(&channel.name, from, wakes);
-            return self.replay_chapters(&channel.name, since, None, now, wakes);
+        if let Some(created) = self.channels.get_mut(&channel.name).filter(|_| is_new) {
+            created.set_lacks_before(created.lacks_before().and(Some(since)));
+            self.begin_earlier(&channel.name, from, now, wakes);
+            return self.replay_chapters(&channel.name, Gap { since, until: None }, now, wakes);
         }
 
         // The messages of a gap would come after newer ones, and no limit drops pending messages.
@@ -122,10 +137,11 @@ impl<D: Disk> Topic<D> {
         }
         let until = self.end_of_gap(channel, now)?;
         self.fill_gap(&channel.name, from..until, now, wakes)?;
-        match channel.own_later_time() {
-            Some(time) => self.replay_chapters(&channel.name, since, Some(time), now, wakes),
-            None => Ok(()),
+        let gap = Gap { since, until: channel.lacks_before };
+        if gap.until.is_some() {
+            self.replay_chapters(&channel.name, gap, now, wakes)?;
         }
+        Ok(())
     }
 
     /// The position of the first message in a log that was published at `since` or later, and that
@@ -146,72 +162,91 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Lets a channel that has just been added begin at `from` in the own log.
-    fn begin_earlier(&mut self, name: &ChannelName, from: Position, wakes: &mut Wakes) {
+    fn begin_earlier(&mut self, name: &ChannelName, from: Position, now: Now, wakes: &mut Wakes) {
         let high_watermark = self.logs.own.high_watermark;
         let Some(channel) = self.channels.get_mut(name).filter(|_| from < high_watermark) else {
             return;
         };
         debug_assert_eq!(channel.unfinished(), 0, "a cursor begins early only in a new channel");
 
-        // A search for deferred publishes would read the whole range under the lock.
         let mut cursor = ChannelCursor::new(Age::default(), from);
         cursor.end = high_watermark;
         cursor.deferred_from = high_watermark;
         channel.add_released(LogId::OWN, cursor, wakes);
         channel.set_began_at(from);
+
+        // Until the search has ended, a crash resets deferred messages. So the usual gap is
+        // searched before its first delivery, and the rounds go on with a long one.
+        look_ahead_in(channel, LogId::OWN, &mut self.logs.own.records, now);
+        self.next_due = self.next_due.min(channel.next_due());
     }
 
-    /// Gives a channel the messages that chapters have got from `since` on, and `until` the channel
-    /// was created here. Only a replay can do that, because the replicas must hear of it.
+    /// Gives a channel the messages that chapters have got in a gap. Only a replay can do that,
+    /// because the replicas must hear of it.
     fn replay_chapters(
         &mut self,
         name: &ChannelName,
-        since: i64,
-        until: Option<i64>,
+        gap: Gap,
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<()> {
-        let lacks_channel = |id: LogId, log: &TopicLog<D>| {
-            let Some(chapter) = log.chapter.as_ref().filter(|_| !id.is_compacted()) else {
-                return false;
-            };
-            // Nothing says how much of an earlier process's backlog was emptied.
-            let may_be_emptied = chapter.began_as_backlog && !chapter.is_of_this_process;
+        let lacks_channel = |_, log: &TopicLog<D>| {
+            let Some(chapter) = &log.chapter else { return false };
             // A listed channel has had all of a backlog, but may have joined another chapter late.
             // If it is new here, it was listed and finished at another node.
-            let may_lack_beginning = !chapter.began_as_backlog && until.is_some();
-            let may_lack_any = !chapter.is_listed(name) || may_lack_beginning;
-            chapter.role != Role::Demoted && may_lack_any && !may_be_emptied
+            let may_lack_beginning = !chapter.began_as_backlog && gap.until.is_some();
+            !chapter.is_listed(name) || may_lack_beginning
         };
         for id in self.logs.oldest_first(lacks_channel) {
-            let from = self.first_released_since(id, since, now)?;
-            let end = until.map(|time| self.first_released_since(id, time, now)).transpose()?;
-            let log = self.logs.get(id).filter(|log| from < end.unwrap_or(log.high_watermark));
-            if log.is_some() {
-                self.replay_chapter(name, id, from, Target::Time(since), now, wakes);
-            }
+            self.replay_chapter(name, id, gap, now, wakes)?;
+        }
+
+        // After a start, the topic gets its chapters back one by one.
+        for (chapter, _) in self.inactive_chapters() {
+            self.chapters.await_gap(chapter, name, gap);
         }
         Ok(())
     }
 
-    /// Gives a channel the messages of a chapter from `from` on, where `target` is.
+    /// Gives a chapter that was inactive to the channels that have come late meanwhile.
+    pub(super) fn fill_awaited_gaps(
+        &mut self,
+        chapter: ChapterName,
+        id: LogId,
+        now: Now,
+        wakes: &mut Wakes,
+    ) {
+        for (name, gap) in self.chapters.take_gaps(chapter) {
+            if let Err(error) = self.replay_chapter(&name, id, gap, now, wakes) {
+                self.warn_of_unread(&name, &error);
+            }
+        }
+    }
+
+    /// Gives a channel the messages that one chapter has got in a gap.
     fn replay_chapter(
         &mut self,
         name: &ChannelName,
         id: LogId,
-        from: Position,
-        target: Target,
+        gap: Gap,
         now: Now,
         wakes: &mut Wakes,
-    ) {
-        let Some(log) = self.logs.get_mut(id) else { return };
-        let Some(chapter) = log.chapter.as_mut() else { return };
+    ) -> io::Result<()> {
+        let from = self.first_released_since(id, gap.since, now)?;
+        let end = gap.until.map(|time| self.first_released_since(id, time, now)).transpose()?;
+        let Some(log) = self.logs.get_mut(id).filter(|_| !id.is_compacted()) else { return Ok(()) };
+        let Some(chapter) = log.chapter.as_mut() else { return Ok(()) };
         let received_from = chapter.received_from.get(name).copied();
-        if received_from.is_some_and(|seq| seq <= from.seq) {
-            return;
+        let has_all = from >= end.unwrap_or(log.high_watermark)
+            || received_from.is_some_and(|seq| seq <= from.seq);
+        // Nothing says how much of an earlier process's backlog was emptied.
+        let may_be_emptied = chapter.began_as_backlog && !chapter.is_of_this_process;
+        if has_all || may_be_emptied || chapter.role == Role::Demoted {
+            return Ok(());
         }
         chapter.received_from.insert(name.clone(), from.seq);
 
+        let target = Target::Time(gap.since);
         let mark = ReplayMark::new(name, now.wall);
         let mut seek = Seek::recorded(target, false, mark, Coverage::Chapter(chapter.name));
         seek.set_found(id, from);
@@ -220,6 +255,14 @@ impl<D: Disk> Topic<D> {
             seek.spare(self.channels[name].finished_from(id, seq, log.high_watermark.seq));
         }
         self.seek(name, &seek, now, wakes);
+        Ok(())
+    }
+
+    fn warn_of_unread(&self, channel: &ChannelName, error: &io::Error) {
+        warn!(
+            topic = %self.name, %channel, %error,
+            "cannot read the messages that a new channel has missed"
+        );
     }
 
     /// The position in the own log from which a channel has got the messages.
@@ -227,7 +270,7 @@ impl<D: Disk> Topic<D> {
         let channel = &self.channels[&late.name];
         let next = channel.cursors().get(LogId::OWN).map(|it| it.next).unwrap_or_default();
         let first_unfinished = channel.floor(LogId::OWN, next);
-        let began_at = match (channel.began_at(), late.own_later_time()) {
+        let began_at = match (channel.began_at(), late.lacks_before) {
             (Some(position), _) => position,
             (None, Some(time)) => self.first_released_since(LogId::OWN, time, now)?,
             (None, None) => Position::default(),

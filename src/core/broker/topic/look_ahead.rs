@@ -1,4 +1,5 @@
-//! Finds the deferred publishes of a long chapter, which a failover has added without reading it.
+//! Finds the deferred publishes that a channel has got without reading them: those of a long
+//! chapter after a failover, and the earlier ones of a late channel.
 //!
 //! A channel finds them as it delivers. But until then they count as waiting, and a channel without
 //! consumers would show a backlog for days.
@@ -20,8 +21,7 @@ impl<D: Disk> Topic<D> {
     /// Reads the next records for one channel. Returns whether there were any.
     pub(crate) fn look_ahead(&mut self, now: Now) -> bool {
         for channel in self.channels.values_mut() {
-            let chapters = channel.cursors().readable().filter(|log_id| log_id.is_chapter());
-            for log_id in Vec::from_iter(chapters) {
+            for log_id in Vec::from_iter(channel.cursors().readable()) {
                 let Some(log) = self.logs.get_mut(log_id) else { continue };
                 if look_ahead_in(channel, log_id, &mut log.records, now) {
                     self.next_due = self.next_due.min(channel.next_due());
@@ -33,7 +33,13 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-fn look_ahead_in<D: Disk>(channel: &mut Channel, id: LogId, log: &mut Log<D>, now: Now) -> bool {
+/// Reads the next records of one log for a channel. Returns whether there were any.
+pub(super) fn look_ahead_in<D: Disk>(
+    channel: &mut Channel,
+    id: LogId,
+    log: &mut Log<D>,
+    now: Now,
+) -> bool {
     // A replay delivers old deferred publishes in the order of the log.
     let is_due = |it: &&ChannelCursor| it.is_behind_deferred() && !it.is_replaying();
     let Some(cursor) = channel.cursors().get(id).filter(is_due) else { return false };

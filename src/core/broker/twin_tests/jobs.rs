@@ -295,7 +295,7 @@ fn a_late_channel_gets_the_messages_of_chapters_also_if_it_was_subscribed_here_m
             }
 
             let late = LateChannel::new(ChannelName::new("new").unwrap(), second(1).wall);
-            let late = late.created_here_at(is_subscribed.then(|| second(4).wall));
+            let late = late.lacking_before(is_subscribed.then(|| second(4).wall));
             let mut topic = node.lock();
             let mut expected = vec!["1", "2", "3", "4", "5"];
             if is_consumed {
@@ -307,5 +307,24 @@ fn a_late_channel_gets_the_messages_of_chapters_also_if_it_was_subscribed_here_m
             consumer(&mut topic, "new", BY, 10);
             assert_eq!(drain(&mut topic, "new", second(6)), expected);
         }
+    }
+}
+
+#[test]
+fn a_channel_that_comes_late_during_a_start_gets_the_chapters_when_they_are_back() {
+    for (is_emptied, expected) in [(false, &["earlier"][..]), (true, &[])] {
+        let mut node = node_with(Rules { retention: Some(10 * MINUTE), ..Rules::default() }, true);
+        publish(&mut node, "earlier", 1, 0);
+        let now = later(NOW, 5 * SECOND);
+        node.stop_and_load(now);
+
+        let late = LateChannel::new(ChannelName::new("new").unwrap(), NOW.wall);
+        node.lock().add_late_channels(&[late], now, &mut Wakes::default());
+        if is_emptied {
+            node.lock().empty_channel("new", &mut Wakes::default());
+        }
+        node.add_chapters(now);
+        consumer(&mut node.lock(), "new", BY, 10);
+        assert_eq!(drain(&mut node.lock(), "new", now), expected);
     }
 }

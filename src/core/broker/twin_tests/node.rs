@@ -188,6 +188,12 @@ impl Node {
 
     /// Stops in order, and starts again.
     pub(super) fn restart(&mut self, now: Now) {
+        self.stop_and_load(now);
+        self.add_chapters(now);
+    }
+
+    /// The first half of a restart. The chapters are inactive afterwards.
+    pub(super) fn stop_and_load(&mut self, now: Now) {
         self.lock().end_chapters(crate::EndReason::Exit);
         self.report_updates();
         assert!(self.topic.save_last(now, &Owner));
@@ -196,6 +202,10 @@ impl Node {
         let loaded = StoredTopic::load(name(), files, options(), settings, now, &Owner);
         self.topic = loaded.expect("loads").0;
         self.lock().set_policies(&self.policies);
+    }
+
+    /// The second half.
+    pub(super) fn add_chapters(&mut self, now: Now) {
         let Some(mut replication) = self.replication.take() else { return };
         replication.last.epoch += 1;
         for (&name, disk) in &replication.local_only {

@@ -95,7 +95,7 @@ impl<H: Host> Executor<'_, H> {
                 return None;
             }
             let late = self.late_channel(&queue, channel.created_at())?;
-            Some(late.created_here_at(channel.created_here_at()))
+            Some(late.lacking_before(channel.lacks_before()))
         };
         let channels = Vec::from_iter(missed.iter().filter_map(late));
         channels.is_empty() || self.add_late_channels(&topic, &channels)

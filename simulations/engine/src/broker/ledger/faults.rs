@@ -60,7 +60,6 @@ impl Ledger {
         }
         ledger.is_uncertain |= ledger.channels.iter().any(|channel| !channels.contains(channel));
         ledger.channels = channels.iter().copied().collect();
-        ledger.loaded_channels.clone_from(&ledger.channels);
         for (number, message) in &mut ledger.messages {
             message.entries.retain(|channel, _| channels.contains(channel));
             if message.entries.is_empty() && !ledger.unassigned.contains(number) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use grapevine_broker::Now;
 
 use super::rules::{self, broken_by};
-use super::{ChannelEntry, EntryState, Ledger};
+use super::{ChannelEntry, Ledger};
 use crate::broker::LocalTopic;
 use crate::outcome::Violation;
 
@@ -17,8 +17,6 @@ pub(crate) struct CatchUp {
     pub(crate) numbers: BTreeSet<u64>,
     /// The wall time of its creation. `None`: the node's clock jumps.
     pub(crate) created_at: Option<i64>,
-    /// Whether the clocks of all nodes are within a second.
-    pub(crate) do_clocks_agree: bool,
     /// Whether a checkpoint has those messages.
     pub(crate) is_saved: bool,
     pub(crate) now: Now,
@@ -28,7 +26,7 @@ impl Ledger {
     /// Notes the messages that are new in the channel. M2: none is older than the channel, unless
     /// it was in the topic's backlog.
     pub(crate) fn caught_up(&mut self, at: LocalTopic, catch_up: CatchUp) -> Result<(), Violation> {
-        let CatchUp { channel, numbers, created_at, do_clocks_agree, is_saved, now } = catch_up;
+        let CatchUp { channel, numbers, created_at, is_saved, now } = catch_up;
         let Some(ledger) = self.topics.get_mut(&at) else { return Ok(()) };
         for (&number, message) in &mut ledger.messages {
             let stored_at = self.stored.get(&number).map_or(i64::MAX, |(_, wall)| *wall);
@@ -38,16 +36,8 @@ impl Ledger {
             if !is_there && !message.may_be_gone {
                 continue;
             }
-            if let Some(entry) = message.entries.get(&channel) {
-                // After a restart, only a time of creation says where the channel began. That may
-                // be from another node's clock, and it hides any earlier messages.
-                let is_forgotten = ledger.loaded_channels.contains(&channel)
-                    && (!do_clocks_agree
-                        || message.was_backlog
-                        || message.came_late.contains(&channel));
-                if !(is_there && is_forgotten && entry.state == EntryState::Finished) {
-                    continue;
-                }
+            if message.entries.contains_key(&channel) {
+                continue;
             }
             if is_there && is_older && !message.was_backlog && !ledger.is_uncertain {
                 let what = "is-from-before-the-channel";

@@ -19,7 +19,7 @@ impl Process {
         let Some(hosted) = self.topics.get_mut(&topic) else { return Vec::new() };
         let late = Vec::from_iter(missed.iter().map(|it| {
             let name = ChannelName::new(it.channel()).expect("gossip has only valid names");
-            LateChannel::new(name, it.created_at()).created_here_at(it.created_here_at())
+            LateChannel::new(name, it.created_at()).lacking_before(it.lacks_before())
         }));
         let created = hosted.stored.with(|core, wakes| core.add_late_channels(&late, now, wakes));
         hosted.is_saved = hosted.stored.save(now, &NoLog);
@@ -34,6 +34,11 @@ impl Process {
         let created = hosted.stored.with(|core, wakes| core.create_channels(&wanted, now, wakes));
         hosted.is_saved = hosted.stored.save(now, &NoLog);
         created.iter().filter_map(|name| names::channel_number(name)).collect()
+    }
+
+    /// The wall time before which a new channel lacks the messages.
+    pub(crate) fn lacks_before(&self, topic: u32, channel: u32, now: Now) -> Option<i64> {
+        self.topic(topic)?.lock().lacks_before(&names::channel(channel), now)
     }
 
     pub(crate) fn hold(&self) -> &Hold {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use grapevine_broker::{Now, WorkerState};
 use grapevine_executor::{Executor, ExportStep, Host as _};
-use grapevine_gossip::ProducerId;
 use grapevine_protocol::Moment;
 
 use super::{BrokerEvent, Result, unreadable};
@@ -51,14 +50,6 @@ impl World<'_> {
         let mut found = Vec::new();
         for topic in topics {
             let channels = process.channels(topic);
-            // A topic that has lost all its channels takes those that the cluster knows.
-            if process.topic(topic).is_some_and(|it| !it.lacks_channels()) {
-                for lost in
-                    b.ledger.channels(index, topic).iter().filter(|it| !channels.contains(it))
-                {
-                    b.promises.channel_lost((index, host.machine), topic, *lost);
-                }
-            }
             b.ledger.loaded(index, topic, &channels, now)?;
             found.push((topic, channels));
         }
@@ -70,11 +61,8 @@ impl World<'_> {
         })?;
         self.register(index, |registrar| {
             for (topic, channels) in found {
-                let topic = names::topic(topic);
-                registrar.register(ProducerId::NSQD, &topic, None);
-                for channel in channels {
-                    registrar.register(ProducerId::NSQD, &topic, Some(&names::channel(channel)));
-                }
+                let channels = Vec::from_iter(channels.into_iter().map(names::channel));
+                registrar.register_loaded_topic(&names::topic(topic), &channels);
             }
         });
         self.broker_later(ROUND, index, BrokerEvent::Round);
@@ -330,8 +318,8 @@ impl World<'_> {
     pub(in crate::world) fn broker_loses_power(&mut self, index: usize) {
         let starts = u64::from(self.nodes[index].starts);
         let torn = self.nodes[index].disk.torn();
+        self.lose_creation_times(index, DiskFate::PowerLoss);
         let Some(b) = self.brokers.as_deref_mut() else { return };
-        b.promises.may_forget_times(index);
         let is_fsync = b.durability_at(index) == Durability::Fsync;
         let host = &mut b.hosts[index];
         let before = readable(&host.store);
@@ -376,13 +364,10 @@ impl World<'_> {
                 b.hosts[of].store = other;
             }
         }
-        // The names of a machine that never returns go to an heir, with their times.
-        if fate != DiskFate::Destroyed {
-            b.promises.may_forget_times(index);
-        }
         let after = readable(&b.hosts[index].store);
         b.disk_changed(index, &before, &after);
         b.ledger.crashed(index, Survival::Unknown);
+        self.lose_creation_times(index, fate);
     }
 
     /// Sets the troubles of a node's disk.

@@ -122,9 +122,7 @@ impl World<'_> {
         let numbers = process.unfinished_in(at.topic, channel, now);
         let numbers = numbers.map_err(|error| unreadable(at.node, at.topic, &error))?;
         let created_at = (!host.has_jumps).then(|| missed.created_at());
-        let do_clocks_agree = b.plan.has_services() && b.hosts.iter().all(|it| !it.has_jumps);
-        b.ledger
-            .caught_up(at, CatchUp { channel, numbers, created_at, do_clocks_agree, is_saved, now })
+        b.ledger.caught_up(at, CatchUp { channel, numbers, created_at, is_saved, now })
     }
 
     /// A process asks all members for their settings once, before it acts on a missing entry.

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_broker::Rules;
+use grapevine_gossip::ProducerId;
+use grapevine_gossip::catalogue::Catalogue;
+use grapevine_gossip::node_state::{Key, Value};
 use grapevine_replication::Leaving;
 
 use super::Result;
@@ -14,7 +17,7 @@ use crate::broker::observer::Place;
 use crate::broker::promises::{Gap, PROMISED_AFTER};
 use crate::broker::{Brokers, LocalTopic, names};
 use crate::oracle::violation;
-use crate::plan::Durability;
+use crate::plan::{DiskFate, Durability};
 use crate::world::{World, nanos};
 
 /// Time in which a node suspects some member, when it has lost touch. Only then its hold begins.
@@ -73,10 +76,44 @@ impl World<'_> {
                     subscribed_at,
                     stored_at: self.now,
                     may_be_in_chapter: is_in_chapter,
+                    was_apart: self.is_apart(b, at.node),
                     removed_at: None,
                 });
             }
         }
+    }
+
+    /// Whether a node lacks another one, although both have run for a while. That is a partition
+    /// without a fault of the network: new machines that find only new seeds know no old member.
+    fn is_apart(&self, b: &Brokers, node: usize) -> bool {
+        let Some(cluster) = &self.nodes[node].cluster else { return false };
+        let has_run = |index: usize| {
+            self.nodes[index].is_up() && b.hosts[index].up_since + nanos(LEARNS_WITHIN) < self.now
+        };
+        let is_lacking =
+            |other: usize| !cluster.membership().active().contains_key(&self.nodes[other].id);
+        has_run(node) && (0..self.nodes.len()).any(|it| it != node && has_run(it) && is_lacking(it))
+    }
+
+    /// Notes a fault that may take the times of creation from the disk of a node.
+    pub(super) fn lose_creation_times(&mut self, node: usize, fate: DiskFate) {
+        let Some(mut b) = self.brokers.take() else { return };
+        let mut known = BTreeSet::new();
+        for (topic, channel, subscribed_at) in b.promises.all() {
+            let name = Key::new(ProducerId::NAMES, &names::topic(topic), &names::channel(channel));
+            for other in (0..self.nodes.len()).filter(|it| *it != node) {
+                let Some(cluster) = &self.nodes[other].cluster else { continue };
+                let ago = self.now as i64 - (subscribed_at + nanos(PROMISED_AFTER)) as i64;
+                // The names of a machine that never returns go to an heir, with their times. If it
+                // returns without them, the others take its new state for the truth.
+                let time = earliest_time(cluster.catalogue(), &name, fate == DiskFate::Destroyed);
+                if time.is_some_and(|it| it <= self.broker_now(other).wall - ago) {
+                    known.insert((topic, channel));
+                }
+            }
+        }
+        b.promises.may_forget_times(node, &known);
+        self.brokers = Some(b);
     }
 
     /// After a round of a node, finds the messages of its gaps that have left its disk. Excuses
@@ -152,7 +189,7 @@ impl World<'_> {
 
     fn is_excused(&self, b: &Brokers, gap: &Gap) -> bool {
         // The hold keeps no chapters.
-        let was_cut = self.disturbed_until(0) > gap.subscribed_at;
+        let was_cut = self.disturbed_until(0) > gap.subscribed_at || gap.was_apart;
         !b.observer.is_acknowledged(gap.number)
             || b.replica_ledger.may_be_lost(gap.number)
             || gap.may_be_in_chapter && was_cut
@@ -204,4 +241,16 @@ impl World<'_> {
         let what = format!("topic={} deleted={deleted:.3?}", names::topic(topic));
         Err(violation("R23", "stays-deleted", asked, what))
     }
+}
+
+/// The earliest time of creation that a node announces for a channel. With `has_others`, the times
+/// that it has only heard of count too.
+fn earliest_time(catalogue: &Catalogue, name: &Key, has_others: bool) -> Option<i64> {
+    let others = catalogue.remote_states().map(|(_, it)| &it.node_state).filter(|_| has_others);
+    let entries = others.chain([catalogue.own()]).flat_map(|it| it.registrations(name));
+    let times = entries.filter_map(|(_, entry)| match entry.value {
+        Some(Value::Registered { tombstoned_at_ns }) => tombstoned_at_ns,
+        _ => None,
+    });
+    times.min()
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::edge_tests::{
     BY, MINUTE, NOW, channel, consumer, drain, free, later, publish_at, recover, topic_named,
 };
-use crate::{Fields, HoldReview, IdSource, Pattern, Policies, Policy, Rules};
+use crate::{Fields, HoldReview, IdSource, Pattern, Policies, Policy, PullLimits, Rules};
 
 fn second(number: u64) -> Now {
     later(NOW, Duration::from_secs(number))
@@ -151,7 +151,7 @@ fn a_channel_that_was_subscribed_here_too_late_gets_the_gap_and_nothing_twice() 
             bench.restart();
         }
 
-        let channel = late("new", 10).created_here_at(Some(second(60).wall));
+        let channel = late("new", 10).lacking_before(Some(second(60).wall));
         bench.add(std::slice::from_ref(&channel));
         bench.add(&[channel]);
         bench.restart();
@@ -204,4 +204,37 @@ fn a_deferred_publish_keeps_its_delay_in_a_late_channel() {
         bench.seconds = 61;
         assert_eq!(bench.take("new"), [999]);
     }
+}
+
+#[test]
+fn a_restart_repeats_no_deferred_publish_that_a_late_channel_has_finished_ahead_of_its_backlog() {
+    let mut bench = Bench::holding();
+    bench.run_until(3);
+    bench.add(&[late("new", 0)]);
+    let mut batch = Batch::new();
+    batch.push(b"999", second(4).wall);
+    bench.topic.publish(&mut batch, &bench.ids, second(3), &mut Wakes::default()).unwrap();
+
+    bench.seconds = 5;
+    consumer(&mut bench.topic, "new", BY, 1);
+    bench.topic.expire(second(5), &mut Wakes::default());
+    let mut ids = Vec::new();
+    let limits = PullLimits { messages_max: 1, bytes_max: 1 << 20 };
+    let wakes = &mut Wakes::default();
+    bench.topic.pull("new", BY, limits, second(5), wakes, &mut |it| ids.push(it.id)).unwrap();
+    bench.topic.finish("new", BY, ids[0], second(5)).unwrap();
+    bench.restart();
+    assert_eq!(bench.take("new"), [0, 1, 2]);
+}
+
+#[test]
+fn only_a_channel_that_comes_after_the_first_release_lacks_earlier_messages() {
+    let mut bench = Bench::new();
+    bench.run_until(3);
+    bench.add(&[late("first", 1), late("with_first", 1)]);
+    bench.add(&[late("later", 2)]);
+    channel(&mut bench.topic, "subscribed");
+    let names = ["first", "with_first", "later", "subscribed"];
+    let times = names.map(|name| bench.topic.lacks_before(name, second(4)));
+    assert_eq!(times, [None, None, Some(second(2).wall), Some(second(4).wall + 1)]);
 }
