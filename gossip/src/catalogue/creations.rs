@@ -118,6 +118,8 @@ pub(super) struct Creations {
     /// Whether contact has been restored since the last review, and when it last was.
     has_returned: bool,
     returned_at: Option<Moment>,
+    /// The lowest epoch among the members that have come up since the last review.
+    oldest_newcomer: Option<u64>,
     /// When this process first had its cluster. `None` while it looks for that.
     joined_at: Option<Moment>,
     swept_at: Option<Moment>,
@@ -135,6 +137,19 @@ impl Creations {
     /// Notes that a member which was out of reach is back, or that this node is.
     pub(super) const fn note_return(&mut self) {
         self.has_returned = true;
+    }
+
+    /// Notes a member that has come up in `epoch`.
+    pub(super) fn note_newcomer(&mut self, epoch: u64) {
+        self.oldest_newcomer = Some(self.oldest_newcomer.map_or(epoch, |it| it.min(epoch)));
+    }
+
+    /// Whether a new member has run for a while, as one does that has started beyond a partition.
+    fn take_late_newcomer(&mut self, now: ClusterTime) -> bool {
+        // An epoch is at least the time of its start, in milliseconds.
+        let now_ms = u64::try_from(now.wall_ns / 1_000_000).unwrap_or(0);
+        let age = |epoch| Duration::from_millis(now_ms.saturating_sub(epoch));
+        self.oldest_newcomer.take().is_some_and(|epoch| age(epoch) > FOUND_AFTER)
     }
 
     /// Counts the channels of the last seconds as missed, because contact has just been restored. A
@@ -315,8 +330,12 @@ impl Catalogue {
             let untimed = || times.was_created_alone(&key.topic).then_some(LONG_AGO);
             let Some(created_at) = value.time().or_else(untimed) else { continue };
             let name = name_of(key);
-            // A third node may have passed it on just before its owner's first state.
-            let is_in_doubt = is_in_first_state && left_alone.contains_key(&name);
+            let is_in_doubt = if is_in_first_state {
+                // A third node may have passed it on just before its owner's first state.
+                left_alone.contains_key(&name)
+            } else {
+                times.may_hide(&name, created_at)
+            };
             if is_in_doubt || times.is_new(&name, created_at) {
                 arrivals.push(Arrival { name, created_at, is_in_first_state });
             }
@@ -325,7 +344,8 @@ impl Catalogue {
 
     /// Judges the times that have arrived.
     pub(crate) fn review_arrivals(&mut self, now: ClusterTime) {
-        if std::mem::take(&mut self.creations.has_returned) {
+        let has_returned = std::mem::take(&mut self.creations.has_returned);
+        if self.creations.take_late_newcomer(now) || has_returned {
             self.creations.returned_at = Some(now.at);
             self.creations.judge_again(now.at);
         }

@@ -172,6 +172,30 @@ fn a_missed_channel_is_found_again_after_a_crash_unless_it_was_settled() {
 }
 
 #[test]
+fn a_channel_is_missed_if_a_member_comes_that_has_started_beyond_a_partition() {
+    for (age, expected) in [(0, &[][..]), (10, &["c"])] {
+        let mut node = Node::settled();
+        node.hear_at_once("c");
+        let started_at = node.now.wall_ns - age * SECOND;
+        node.catalogue.member_up(NodeId(9), (started_at / 1_000_000).cast_unsigned());
+        node.catalogue.review_arrivals(node.now);
+        assert_eq!(node.take_missed(), expected);
+    }
+}
+
+#[test]
+fn a_late_time_between_those_of_a_shard_is_missed() {
+    let mut node = Node::settled();
+    let first = node.hear_at_once("c");
+    node.hear_of("c", Some(first + SECOND / 2));
+    node.wait(10);
+    node.hear_of("c", Some(first));
+    assert!(node.take_missed().is_empty());
+    node.hear_of("c", Some(first + SECOND / 4));
+    assert_eq!(node.take_missed(), ["c"]);
+}
+
+#[test]
 fn a_channel_that_a_power_failure_has_taken_is_missed_again() {
     let mut node = Node::settled();
     let created_at = node.hear_at_once("c");

@@ -96,6 +96,14 @@ impl CreationTimes {
         time > known.cleared_at && !known.judged.is_some_and(|judged| judged.contains(time))
     }
 
+    /// Whether a time only lies between those for which this node has left a channel alone. It may
+    /// be that of another consumer, if the clocks differ.
+    pub(super) fn may_hide(&self, name: &Key, time: i64) -> bool {
+        let left_alone = self.channels.get(name).filter(|known| known.is_left_alone);
+        let judged = left_alone.and_then(|known| known.judged);
+        judged.is_some_and(|judged| judged.first < time && time < judged.last)
+    }
+
     pub(super) fn set_own(&mut self, name: &Key, time: Option<i64>) {
         if self.own(name) != time {
             self.change(name, |known| known.own = time);

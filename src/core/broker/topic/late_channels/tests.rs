@@ -216,13 +216,16 @@ fn a_restart_repeats_no_deferred_publish_that_a_late_channel_has_finished_ahead_
     bench.topic.publish(&mut batch, &bench.ids, second(3), &mut Wakes::default()).unwrap();
 
     bench.seconds = 5;
-    consumer(&mut bench.topic, "new", BY, 1);
+    consumer(&mut bench.topic, "new", BY, 2);
     bench.topic.expire(second(5), &mut Wakes::default());
-    let mut ids = Vec::new();
-    let limits = PullLimits { messages_max: 1, bytes_max: 1 << 20 };
+    let mut deferred = None;
+    let limits = PullLimits { messages_max: 2, bytes_max: 1 << 20 };
     let wakes = &mut Wakes::default();
-    bench.topic.pull("new", BY, limits, second(5), wakes, &mut |it| ids.push(it.id)).unwrap();
-    bench.topic.finish("new", BY, ids[0], second(5)).unwrap();
+    let pulled = bench.topic.pull("new", BY, limits, second(5), wakes, &mut |it| {
+        deferred = deferred.or((it.body == b"999").then_some(it.id));
+    });
+    pulled.unwrap();
+    bench.topic.finish("new", BY, deferred.unwrap(), second(5)).unwrap();
     bench.restart();
     assert_eq!(bench.take("new"), [0, 1, 2]);
 }
