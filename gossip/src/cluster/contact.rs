@@ -35,8 +35,10 @@ impl Cluster {
         }
         let absent = self.membership.absences().down_times(now);
         let silent = absent.filter(|(member, _)| !self.crashed.contains(member));
-        let alone = (!self.catalogue.has_joined()).then(|| now.since(self.catch_up.started()));
-        silent.map(|(_, time)| time).chain(alone).min()
+        let may_be_apart = !self.catalogue.has_joined()
+            || self.seeds.has_silent(&self.boot, self.membership.active());
+        let apart = may_be_apart.then(|| now.since(self.catch_up.started()));
+        silent.map(|(_, time)| time).chain(apart).min()
     }
 
     /// The node at which a library should subscribe to a topic that no node has. Its subscription

@@ -69,6 +69,19 @@ fn two_clusters_that_have_formed_behind_one_load_balancer_become_one() {
     assert!(calls_to_the_front(&mut net, 150 * SECOND) <= 24);
 }
 
+#[test]
+fn channels_may_be_missed_until_every_seed_has_answered() {
+    let mut net = Net::default();
+    net.start(1, 5, addr(1), &[]);
+    net.start(2, 5, addr(2), &[addr(1), addr(3)]);
+    net.run(5 * SECOND);
+    assert_eq!(net.members(1), [addr(1), addr(2)]);
+    assert!(net.nodes[1].cluster.silence(net.time().at).is_some());
+    net.start(3, 5, addr(3), &[]);
+    net.run(40 * SECOND);
+    assert_eq!(net.nodes[1].cluster.silence(net.time().at), None);
+}
+
 fn trouble_of(net: &mut Net) -> SeedTrouble {
     net.run(2 * SECOND);
     let [SeedFailure { addr: called, trouble, .. }] = net.nodes[1].cluster.seed_troubles()[..]
