@@ -64,6 +64,8 @@ pub(super) enum EntryState {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Saved {
     pub(super) attempts: u16,
+    /// The most that this checkpoint or an older one has counted. A power cut may bring one back.
+    pub(super) most_attempts: u16,
     pub(super) is_finished: bool,
     /// Wall time (ns) of the earliest delivery, if the message was deferred.
     pub(super) due_wall: Option<i64>,
@@ -467,8 +469,10 @@ impl ChannelEntry {
             }
             EntryState::Waiting(_) | EntryState::InFlight { .. } | EntryState::Finished => None,
         };
+        let attempts = self.sure_attempts(attempts_max);
         self.saved = Some(Saved {
-            attempts: self.sure_attempts(attempts_max),
+            attempts,
+            most_attempts: self.saved.map_or(attempts, |older| older.most_attempts.max(attempts)),
             is_finished: self.state == EntryState::Finished && self.is_exact,
             due_wall,
         });
