@@ -183,6 +183,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         seeds: config.seeds.clone(),
         wake_task: Notify::new(),
         channels_missed: Notify::new(),
+        lookups_noted: Notify::new(),
         synced: watch::Sender::new(false),
         left: watch::Sender::new(false),
         accept_queues: peer_stream::AcceptQueues::default(),
@@ -244,6 +245,8 @@ struct Shared {
     wake_task: Notify,
     /// Wakes the task that creates the channels which this node has missed.
     channels_missed: Notify,
+    /// Wakes the task that takes the notes about lookups.
+    lookups_noted: Notify,
     synced: watch::Sender<bool>,
     left: watch::Sender<bool>,
     accept_queues: peer_stream::AcceptQueues,
@@ -258,6 +261,13 @@ impl Shared {
         cluster.publish(&self.view);
         if cluster.catalogue().has_missed_channels() {
             self.channels_missed.notify_one();
+        }
+        self.announce_lookup_notes(&cluster);
+    }
+
+    fn announce_lookup_notes(&self, cluster: &Cluster) {
+        if cluster.has_lookup_notes() {
+            self.lookups_noted.notify_one();
         }
     }
 

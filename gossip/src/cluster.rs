@@ -21,8 +21,8 @@
 //! | `strangers`, `refusal_log`, `stalls` | rate limits, and streams that do not finish |
 //!
 //! The other files have the steps that need several of these: `datagrams`, `streams`, `compare`,
-//! `join`, `epochs`, `cluster_id`, `names`, `contact`, `keys`, `versions`, `periodic` and
-//! `troubles`.
+//! `join`, `epochs`, `cluster_id`, `names`, `contact`, `keys`, `lookup_notes`, `versions`,
+//! `periodic` and `troubles`.
 
 mod announcements;
 mod batch;
@@ -38,6 +38,7 @@ mod inheritance;
 mod join;
 mod join_rounds;
 mod keys;
+mod lookup_notes;
 mod names;
 mod own_identity;
 mod periodic;
@@ -68,6 +69,7 @@ use crate::counters::COUNTERS;
 
 use crate::identity::{ClusterId, Identity};
 use crate::membership::{Change, Membership};
+use crate::message::LookupNote;
 use crate::registrar::{Producers, Registrar};
 use announcements::RequestsForDown;
 use catch_up::CatchUp;
@@ -257,6 +259,8 @@ pub struct Cluster {
     requests_for_down: RequestsForDown,
     /// The processes that were declared down because their port refused connections.
     crashed: BTreeSet<Identity>,
+    /// The notes that the caller has yet to take.
+    lookup_notes: Vec<LookupNote>,
 
     rng: Xoshiro256PlusPlus,
     outputs: VecDeque<Output>,
@@ -306,6 +310,7 @@ impl Cluster {
             refusals: RefusalLog::default(),
             requests_for_down: RequestsForDown::default(),
             crashed: BTreeSet::new(),
+            lookup_notes: Vec::new(),
 
             rng,
             outputs: VecDeque::new(),

@@ -1,8 +1,10 @@
 //! The messages between nodes: datagrams and stream frames.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use foca::{Codec, Header, Member, State};
+use grapevine_protocol::is_valid_name;
 
 use crate::NodeId;
 use crate::change_request::ChangeRequest;
@@ -29,6 +31,12 @@ pub const ANNOUNCEMENTS_MAX: usize = 15;
 
 /// Most members in one request for announcements.
 pub const ASKED_MEMBERS_MAX: usize = 64;
+
+/// Most notes about lookups in one datagram. Each has at most 173 bytes.
+pub const LOOKUP_NOTES_MAX: usize = 6;
+
+/// Most nodes that such a note lists.
+const LISTED_NODES_MAX: usize = 10;
 
 /// The body of a datagram: a packet of the failure detector, a message, or both. A digest goes with
 /// a probe, so that an idle node sends and receives fewer datagrams.
@@ -105,6 +113,23 @@ pub struct Announcement {
     pub down_for: Option<Duration>,
 }
 
+/// Says that a client library has asked the sender for the nodes of a topic.
+#[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
+pub struct LookupNote {
+    /// The topic.
+    pub topic: String,
+    /// The address of the client.
+    pub caller: IpAddr,
+    /// The nodes that the answer has listed; empty if they are too many.
+    pub listed: Vec<NodeId>,
+}
+
+impl LookupNote {
+    fn is_bounded(&self) -> bool {
+        is_valid_name(self.topic.as_bytes()) && self.listed.len() <= LISTED_NODES_MAX
+    }
+}
+
 /// A datagram other than the failure detector's.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub enum Message {
@@ -146,6 +171,8 @@ pub enum Message {
     },
     /// The answer.
     Announcements(Vec<Announcement>),
+    /// Only for members that [take them](crate::producer::ProducerRecord::takes_lookup_legs).
+    LookupNotes(Vec<LookupNote>),
 }
 
 impl Message {
@@ -169,6 +196,9 @@ impl Message {
             }
             Self::AskAnnouncements { members, .. } => members.len() <= ASKED_MEMBERS_MAX,
             Self::Announcements(all) => all.len() <= ANNOUNCEMENTS_MAX,
+            Self::LookupNotes(notes) => {
+                notes.len() <= LOOKUP_NOTES_MAX && notes.iter().all(LookupNote::is_bounded)
+            }
             Self::Leave(_) | Self::ChangeRequest(_) => true,
         }
     }
@@ -282,8 +312,8 @@ pub enum Frame {
     },
     /// The end of the sender's turn.
     End,
-    /// A change request, a leave or a message about announcements, for a member that datagrams may
-    /// not reach. It is sent in a pull of its own, besides the datagram.
+    /// A change request, a leave, or a message about announcements or lookups, for a member that
+    /// datagrams may not reach. It is sent in a pull of its own, besides the datagram.
     Message(Message),
 }
 
@@ -324,6 +354,7 @@ pub fn describe(datagram: &[u8]) -> &'static str {
         (None, Some(Message::ChangeRequest(_))) => "wish",
         (None, Some(Message::AskAnnouncements { .. })) => "ask-announcements",
         (None, Some(Message::Announcements(_))) => "announcements",
+        (None, Some(Message::LookupNotes(_))) => "lookup-notes",
         (None, None) => "junk",
     }
 }

@@ -147,6 +147,24 @@ impl ProducerRecord {
     }
 }
 
+impl ProducerRecord {
+    /// Whether its node takes the notes and the legs of lookup consumers. A stock nsqd does not,
+    /// nor does a node of release 0.6.0.
+    pub fn takes_lookup_legs(&self) -> bool {
+        // Only a node's own nsqd has a wire version.
+        self.wire > 0 && release_of(&self.producer.version).is_some_and(|release| release >= (0, 7))
+    }
+}
+
+/// The major and minor number of Grapevine's release in `version`.
+pub(crate) fn release_of(version: &str) -> Option<(u64, u64)> {
+    let (_, release) = version.split_once("+grapevine.")?;
+    let mut numbers = release.split('.');
+    let major = numbers.next()?.parse().ok()?;
+    let minor = numbers.next()?.parse().ok()?;
+    Some((major, minor))
+}
+
 /// Ids of the keys that a node has: first the one it uses, then the others that it accepts. 0
 /// stands for unencrypted gossip. Empty without a key file.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Decode, Encode)]

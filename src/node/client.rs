@@ -34,6 +34,20 @@ pub struct TlsFacts {
     pub common_name: String,
 }
 
+/// What protects the connection of a client.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Protection {
+    pub(crate) has_tls: bool,
+    pub(crate) has_secret: bool,
+}
+
+impl Protection {
+    /// Whether it has all that is `required`.
+    pub(crate) const fn covers(self, required: Self) -> bool {
+        (self.has_tls || !required.has_tls) && (self.has_secret || !required.has_secret)
+    }
+}
+
 /// Wakes a connection's task from other tasks.
 #[derive(Debug, Default)]
 pub struct Wake {
@@ -42,6 +56,17 @@ pub struct Wake {
     is_forwarded: AtomicBool,
     is_counted_elsewhere: AtomicBool,
     is_at_own_gateway: AtomicBool,
+    is_lookup_leg: AtomicBool,
+}
+
+/// What a lookup consumer has through its legs. `/stats` adds it to its own subscription.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LegCounts {
+    pub(crate) ready: u64,
+    pub(crate) in_flight: u64,
+    pub(crate) messages: u64,
+    pub(crate) finished: u64,
+    pub(crate) requeued: u64,
 }
 
 /// An id that no other consumer or listener of this process has.
@@ -70,6 +95,11 @@ impl Wake {
         self.is_counted_elsewhere.store(is_counted_elsewhere, Ordering::Relaxed);
     }
 
+    /// See [`Signal::is_lookup_leg`].
+    pub(crate) fn set_lookup_leg(&self) {
+        self.is_lookup_leg.store(true, Ordering::Relaxed);
+    }
+
     /// Whether the connection must end.
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
@@ -96,6 +126,10 @@ impl Signal for Wake {
 
     fn is_counted_elsewhere(&self) -> bool {
         self.is_counted_elsewhere.load(Ordering::Relaxed)
+    }
+
+    fn is_lookup_leg(&self) -> bool {
+        self.is_lookup_leg.load(Ordering::Relaxed)
     }
 }
 
@@ -130,6 +164,7 @@ pub struct Client {
     subscription: Mutex<Option<(TopicName, ChannelName)>>,
     published: Mutex<BTreeMap<TopicName, u64>>,
     permissions: Mutex<Option<Arc<Permissions>>>,
+    leg_counts: Mutex<LegCounts>,
 }
 
 impl Client {
@@ -162,6 +197,7 @@ impl Client {
             subscription: Mutex::new(None),
             published: Mutex::new(BTreeMap::new()),
             permissions: Mutex::new(None),
+            leg_counts: Mutex::default(),
         }
     }
 
@@ -233,6 +269,19 @@ impl Client {
 
     pub(crate) fn set_permissions(&self, permissions: &Arc<Permissions>) {
         *self.permissions.lock() = Some(Arc::clone(permissions));
+    }
+
+    pub(crate) fn protection(&self) -> Protection {
+        let has_tls = self.layers.lock().tls.is_some();
+        Protection { has_tls, has_secret: self.permissions.lock().is_some() }
+    }
+
+    pub(crate) fn leg_counts(&self) -> LegCounts {
+        *self.leg_counts.lock()
+    }
+
+    pub(crate) fn set_leg_counts(&self, counts: LegCounts) {
+        *self.leg_counts.lock() = counts;
     }
 
     /// Shows the rights, TLS and compression of `other`. A leg in memory has none of its own, and

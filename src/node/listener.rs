@@ -20,6 +20,7 @@ use tracing::{debug, error, info};
 
 use super::forward::Forwarder;
 use super::gateway::Gateway;
+use super::gateway::lookup_consumers::LookupConsumers;
 use super::registry::Registry;
 use super::tcp::connection::Connection;
 use super::tcp::session::{Session, SessionOptions};
@@ -165,8 +166,10 @@ pub(crate) struct Port {
     pub(crate) forwarder: Option<Arc<Forwarder>>,
     /// `None`: the port serves this node's messages alone.
     pub(crate) gateway: Option<Arc<Gateway>>,
-    /// Opens legs for consumers whose topic has its home at another node; `None`: they get none.
-    pub(crate) to_homes: Option<Arc<Gateway>>,
+    /// Opens the legs of consumers to homes and to other nodes; `None`: they get none.
+    pub(crate) to_other_nodes: Option<Arc<Gateway>>,
+    /// Set for the legs in memory and through tunnels, which may be those of lookup consumers.
+    pub(crate) lookup_consumers: Option<Arc<LookupConsumers>>,
     /// The gateway's client that a leg in memory stands for.
     pub(crate) behind: Option<Arc<Client>>,
 }
@@ -180,7 +183,16 @@ impl Port {
         let clock = registry.clock();
         let registry = Some(Arc::clone(registry));
         let forwarder = Some(Arc::clone(forwarder));
-        Self { clock, options, registry, forwarder, gateway: None, to_homes: None, behind: None }
+        Self {
+            clock,
+            options,
+            registry,
+            forwarder,
+            gateway: None,
+            to_other_nodes: None,
+            lookup_consumers: None,
+            behind: None,
+        }
     }
 }
 
@@ -205,7 +217,7 @@ pub(crate) async fn serve(
 pub(super) async fn welcome(
     mut transport: Transport,
     remote: String,
-    mut port: Port,
+    port: Port,
     mut stop: watch::Receiver<bool>,
 ) {
     let mut magic = [0; 4];
@@ -229,8 +241,8 @@ pub(super) async fn welcome(
     }
     let settings = ClientSettings::new(&host_of(&remote), &port.options.server);
     let client = Client::connected(remote, settings);
-    if let Some(behind) = port.behind.take() {
-        client.stand_for(&behind);
+    if let Some(behind) = &port.behind {
+        client.stand_for(behind);
     }
     if let Some(registry) = &port.registry {
         registry.add_client(&client);

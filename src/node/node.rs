@@ -22,6 +22,7 @@ use crate::handles::Handles;
 use crate::history::History;
 use crate::http_publishers::HttpPublishers;
 use crate::lookup::LookupServer;
+use crate::lookup::notes::NoteSender;
 use crate::lookup::unknown_topics::UnknownTopics;
 use crate::lookup::unreachable::Unreachable;
 use crate::peer_reports::PeerReports;
@@ -50,6 +51,7 @@ pub struct Node {
     pub(crate) tls_files: TlsFiles,
     /// Reaches the other nodes for clients.
     pub(crate) gateway: Arc<Gateway>,
+    pub(crate) lookup_notes: Arc<NoteSender>,
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) drain: Arc<Drain>,
     pub(crate) peer_reports: Arc<PeerReports>,
@@ -85,6 +87,7 @@ impl Node {
             lookup_http_port: None,
             http_auth: None,
             tls_files: TlsFiles::default(),
+            lookup_notes: NoteSender::new(registry.cluster().handle().clone()),
             gateway: Gateway::of_node(
                 &options,
                 tls,
@@ -161,6 +164,7 @@ impl Node {
         LookupServer {
             unreachable: Unreachable::new(cluster.clone(), Some(Arc::clone(&self.peer_reports))),
             unknown_topics: UnknownTopics::new(cluster.clone(), Some(Arc::clone(&self.registry))),
+            notes: Arc::clone(&self.lookup_notes),
             cluster,
             handles: Arc::clone(&self.handles),
             startup: Arc::clone(self.registry.startup()),

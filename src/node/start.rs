@@ -311,9 +311,8 @@ fn serve(
     let handles = &node.handles;
     if let Some(listener) = listeners.tcp {
         info!(address = listener.address(), "TCP: listening");
-        let to_homes = Some(Arc::clone(&node.gateway));
         let port = Port {
-            to_homes,
+            to_other_nodes: Some(Arc::clone(&node.gateway)),
             ..Port::of_node(&node.registry, &node.forwarder, Arc::clone(&session))
         };
         tasks.spawn(listener::serve(listener, port, Arc::clone(handles), stopped.clone()));
@@ -364,6 +363,9 @@ fn start_tasks(
     tasks.spawn(disk_watch::run(Arc::clone(registry)));
     tasks.spawn(id_bits::run(Arc::clone(registry)));
     tasks.spawn(missed_channels::run(Arc::clone(registry)));
+    if let Some(consumers) = node.gateway.lookup_consumers() {
+        tasks.spawn(Arc::clone(consumers).receive_notes());
+    }
     tasks.spawn(share::run(Arc::clone(registry)));
     let reports = Arc::clone(&node.peer_reports);
     tasks.spawn(horizon::run(Arc::clone(registry), move || reports.stops().has_messages_away()));

@@ -16,7 +16,7 @@ use crate::envelope::{KEY_BYTES, Keyring};
 use crate::id_bits::Redraw;
 use crate::identity::ClusterId;
 use crate::membership::Absences;
-use crate::message::Liveness;
+use crate::message::{Liveness, LookupNote};
 use crate::node_state::ProducerId;
 use crate::producer::{Producer, ProducerRecord};
 use crate::registrar::Registrar;
@@ -79,8 +79,39 @@ impl Handle {
     }
 
     /// See [`Cluster::node_for_unknown_topic`].
-    pub fn node_for_unknown_topic(&self, topic: &str) -> Option<Arc<Producer>> {
+    pub fn node_for_unknown_topic(&self, topic: &str) -> Option<(NodeId, Arc<ProducerRecord>)> {
         self.shared.cluster.lock().node_for_unknown_topic(now_since(self.shared.started).at, topic)
+    }
+
+    /// See [`Cluster::send_lookup_notes`].
+    pub fn send_lookup_notes(&self, to: NodeId, notes: &[LookupNote]) {
+        self.change(|cluster, now| {
+            cluster.send_lookup_notes(now.at, to, notes);
+            self.shared.announce_lookup_notes(cluster);
+        });
+    }
+
+    /// Waits until notes about lookups have come, and returns them.
+    pub async fn lookup_notes(&self) -> Vec<LookupNote> {
+        self.shared.lookups_noted.notified().await;
+        self.shared.cluster.lock().take_lookup_notes()
+    }
+
+    /// Those of `nodes` that are running members other than this node, each with its epoch.
+    pub fn other_processes(&self, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {
+        let cluster = self.shared.cluster.lock();
+        let members = nodes.iter().filter_map(|node| cluster.membership().active().get(node));
+        members.map(|member| (member.node, member.epoch)).collect()
+    }
+
+    /// The gossip address of a running member.
+    pub fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
+        self.shared.cluster.lock().membership().active().get(&node).map(|member| member.addr)
+    }
+
+    /// Whether this node encrypts all that it sends to other nodes.
+    pub fn is_encrypted(&self) -> bool {
+        self.shared.cluster.lock().keys().is_some_and(|keys| keys.used() != 0)
     }
 
     /// Replaces the description of this nsqd, as soon as its ports are known.

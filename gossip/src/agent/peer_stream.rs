@@ -69,7 +69,7 @@ pub const BACKLOG: Kind = Kind::new(*b"bklg", 1_024, Some(WRITE_MAX));
 /// Forwards publishes to the homes of their topics.
 pub const FORWARDING: Kind = Kind::new(*b"frwd", 8 * 1_024, Some(WRITE_MAX));
 
-/// Carries one consumer's connection to the home of its topic.
+/// Carries one consumer's connection to another node of its topic.
 pub const LEG: Kind = Kind::new(*b"legs", 1_024, None);
 
 /// Asks whether another process has the caller's id.

@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     /// Sends a datagram, and the same by stream if datagrams do not get through.
-    fn send_to_member(&mut self, now: Moment, member: Identity, message: Message) {
+    pub(super) fn send_to_member(&mut self, now: Moment, member: Identity, message: Message) {
         if self.membership.paths().lacks_udp_to(member.node) {
             self.send_by_stream(now, member, message.clone());
         }

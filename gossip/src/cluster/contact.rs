@@ -7,8 +7,9 @@ use std::time::Duration;
 use grapevine_protocol::{Moment, is_valid_name, stable_hash};
 
 use super::{Cluster, ClusterTime};
+use crate::NodeId;
 use crate::node_state::{NodeState, ProducerId};
-use crate::producer::Producer;
+use crate::producer::ProducerRecord;
 
 impl Cluster {
     /// Runs after each input that has a wall time.
@@ -46,7 +47,11 @@ impl Cluster {
     ///
     /// It is `None` for a topic that may exist elsewhere, or that has been deleted. The caller must
     /// also ask the cluster's settings about deletions.
-    pub fn node_for_unknown_topic(&mut self, now: Moment, topic: &str) -> Option<Arc<Producer>> {
+    pub fn node_for_unknown_topic(
+        &mut self,
+        now: Moment,
+        topic: &str,
+    ) -> Option<(NodeId, Arc<ProducerRecord>)> {
         mutant!(NamesNoNodeForUnknownTopic, return None);
         let knows_topics = self.catalogue.has_joined() && !self.is_catching_up(now, Duration::MAX);
         let was_deleted =
@@ -55,18 +60,20 @@ impl Cluster {
             return None;
         }
         if let Some(own) = accepting_nsqd(self.catalogue.own()) {
-            return Some(Arc::clone(own));
+            return Some((self.boot.node, Arc::clone(own)));
         }
 
         let shown = self.catalogue.remote_states().filter(|(_, remote)| remote.is_shown());
-        let others = Vec::from_iter(shown.filter_map(|(_, it)| accepting_nsqd(&it.node_state)));
+        let others = shown.filter_map(|(node, it)| Some((node, accepting_nsqd(&it.node_state)?)));
+        let others = Vec::from_iter(others);
         let place = stable_hash(topic.as_bytes()).checked_rem(others.len() as u64)?;
-        Some(Arc::clone(others[place as usize]))
+        let (node, record) = others[place as usize];
+        Some((node, Arc::clone(record)))
     }
 }
 
 /// The nsqd of a node, if it runs and is going to stay.
-fn accepting_nsqd(node_state: &NodeState) -> Option<&Arc<Producer>> {
+fn accepting_nsqd(node_state: &NodeState) -> Option<&Arc<ProducerRecord>> {
     let record = node_state.record(ProducerId::NSQD)?;
-    (record.producer.stores_messages() && !record.draining).then_some(&record.producer)
+    (record.producer.stores_messages() && !record.draining).then_some(record)
 }

@@ -10,7 +10,7 @@ use super::Cluster;
 use crate::NodeId;
 use crate::envelope::WIRE_VERSION;
 use crate::node_state::{NodeState, ProducerId};
-use crate::producer::ProducerRecord;
+use crate::producer::{ProducerRecord, release_of};
 
 /// The major and minor number of the oldest release that may be a member. The wire version does not
 /// tell, because 0.2.0 to 0.5.0 write the present one.
@@ -85,15 +85,6 @@ impl Cluster {
 /// in another form passes, since only a later release can have one.
 fn is_refused_release(version: &str) -> bool {
     release_of(version).is_some_and(|release| release < OLDEST_RELEASE)
-}
-
-/// The major and minor number of Grapevine's release in `version`.
-fn release_of(version: &str) -> Option<(u64, u64)> {
-    let (_, release) = version.split_once("+grapevine.")?;
-    let mut numbers = release.split('.');
-    let major = numbers.next()?.parse().ok()?;
-    let minor = numbers.next()?.parse().ok()?;
-    Some((major, minor))
 }
 
 #[cfg(test)]

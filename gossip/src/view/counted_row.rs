@@ -8,6 +8,7 @@ use grapevine_protocol::documents::LookupAnswer;
 
 use super::Lookup;
 use super::listings::{Listing, Listings};
+use crate::NodeId;
 use crate::node_state::Name;
 use crate::producer::{Producer, ProducerRecord};
 
@@ -159,6 +160,10 @@ impl CountedRow {
         let visible =
             self.all_producers().filter(|(it, is_tombstoned)| it.active && !is_tombstoned);
         visible.map(|(record, _)| Arc::clone(&record.producer)).collect()
+    }
+
+    pub(crate) fn nodes_for_legs(&self) -> Vec<NodeId> {
+        self.producers.nodes_for_legs()
     }
 
     pub(crate) fn lookup(&self) -> Lookup {

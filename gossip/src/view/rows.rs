@@ -11,6 +11,7 @@ use grapevine_protocol::is_ephemeral;
 use super::counted_row::CountedRow;
 use super::listings::Listings;
 use super::{Lookup, NodeEntry};
+use crate::NodeId;
 use crate::node_state::Name;
 use crate::producer::{Producer, ProducerRecord};
 
@@ -42,6 +43,12 @@ impl Rows {
     /// The producers of [`lookup`](Self::lookup).
     pub fn producers(&self, topic: &str) -> Vec<Arc<Producer>> {
         self.read(topic, CountedRow::producers).unwrap_or_default()
+    }
+
+    /// The nodes of [`lookup`](Self::lookup) that
+    /// [take the legs of lookup consumers](ProducerRecord::takes_lookup_legs).
+    pub fn nodes_for_legs(&self, topic: &str) -> Option<Vec<NodeId>> {
+        self.read(topic, CountedRow::nodes_for_legs)
     }
 
     /// Whether any node has registered a topic, or its name.

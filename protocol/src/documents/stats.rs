@@ -194,6 +194,9 @@ pub struct ChannelStats {
     pub client_count: i64,
     /// Those connections; `None` (`null`) with `include_clients=false`.
     pub clients: Option<Vec<ClientStats>>,
+    /// The legs of lookup consumers, which count only where they are connected; absent without any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub legs: Vec<ClientStats>,
     /// Whether nothing is delivered.
     pub paused: bool,
     /// Time from publishing to FIN.

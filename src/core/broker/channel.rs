@@ -586,6 +586,7 @@ impl Channel {
             deferred: self.pending.deferred_len() as u64,
             unreplicated: self.unfinished().saturating_sub(chapter.sum()),
             consumers: self.consumers.stats().count() as u64,
+            legs: self.consumers.signals().filter(|signal| signal.is_lookup_leg()).count() as u64,
             received: self.counters.messages,
             finished: self.counters.finishes,
             dead: self.counters.dead,

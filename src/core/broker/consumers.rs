@@ -111,6 +111,7 @@ impl Consumers {
                     || it.is_isolated && !it.is_idle()
                     || !it.is_canary && !self.canaries.is_empty(),
                 is_counted_elsewhere: it.signal.is_counted_elsewhere(),
+                is_lookup_leg: it.signal.is_lookup_leg(),
                 ready_count,
                 in_flight_count,
                 message_count,
@@ -154,6 +155,11 @@ impl Consumers {
     /// Whether a consumer of this rank that was not woken may take one of the `waiting` messages.
     pub(crate) fn has_share(&self, rank: Rank, waiting: u64) -> bool {
         self.wait_queue.share(waiting, rank, false) > 0
+    }
+
+    /// The number of messages that use up the RDY of a consumer.
+    pub(crate) fn unanswered_by(&self, id: ConsumerId) -> u64 {
+        self.consumers.get(&id).map_or(0, Consumer::unanswered)
     }
 
     /// See [`Signal::polls`].
@@ -981,6 +987,10 @@ pub trait Signal: Send + Sync {
     }
     /// Whether the consumer is connected to several nodes through a gateway, and counts at another.
     fn is_counted_elsewhere(&self) -> bool {
+        false
+    }
+    /// Whether this is the leg of a lookup consumer, which counts only where it is connected.
+    fn is_lookup_leg(&self) -> bool {
         false
     }
 }

@@ -70,6 +70,8 @@ pub struct Credits {
 struct Node {
     id: NodeId,
     terms: Terms,
+    /// Whether it gets no credits, because the consumer has another way to its messages.
+    is_unwanted: bool,
     ready: usize,
     /// The last RDY that it was sent.
     ready_sent: usize,
@@ -105,6 +107,10 @@ impl Node {
         self.ready.saturating_sub(self.in_flight)
     }
 
+    const fn ready_max(&self) -> usize {
+        if self.is_unwanted { 0 } else { self.terms.ready_max }
+    }
+
     const fn may_have_more(&self) -> bool {
         self.has_notified || !self.terms.rings
     }
@@ -116,7 +122,7 @@ impl Node {
 
     fn would_ask(&self) -> bool {
         let is_full = self.was_full || self.open() == 0 && self.may_have_more();
-        is_full && self.credits_held() < self.terms.ready_max
+        is_full && self.credits_held() < self.ready_max()
     }
 
     fn is_active(&self, now: Moment) -> bool {
@@ -164,6 +170,14 @@ impl Credits {
             let visit = self.visits;
             self.change(id, |node, _| node.visit = visit);
         }
+    }
+
+    /// Says whether a node may have credits. One that may not still gets its answers.
+    pub fn set_wanted(&mut self, id: NodeId, is_wanted: bool) {
+        self.change(id, |node, _| {
+            node.is_unwanted = !is_wanted;
+            node.ready = node.ready.min(node.ready_max());
+        });
     }
 
     /// Removes a node that is gone. Its credits are free, also those that its messages use.
@@ -421,7 +435,7 @@ impl Credits {
     /// Opens up to `more` credits at a node. Returns how many it takes.
     fn raise(&mut self, index: usize, more: usize, now: Moment) -> usize {
         let node = &mut self.nodes[index];
-        let more = more.min(node.terms.ready_max.saturating_sub(node.credits_held()));
+        let more = more.min(node.ready_max().saturating_sub(node.credits_held()));
         if more == 0 {
             return 0;
         }

@@ -143,6 +143,8 @@ pub struct InFlightTable {
     /// Whether a message is delivered even if its credit was withdrawn while it was under way.
     passes_late: bool,
     delivered: FxHashMap<MessageId, Delivered>,
+    /// Number of deliveries that the owner has not counted yet.
+    deliveries: u64,
     /// Number of delivered messages whose nodes are gone.
     lost: usize,
     /// The leases of those that have moved as planned.
@@ -167,6 +169,7 @@ impl Default for InFlightTable {
             is_closing: false,
             passes_late: false,
             delivered: FxHashMap::default(),
+            deliveries: 0,
             lost: 0,
             leases: WorkerLeases::default(),
             lease_reports: Vec::new(),
@@ -193,6 +196,11 @@ impl InFlightTable {
     /// See [`Credits::begin_with`].
     pub fn begin_with(&mut self, order: impl IntoIterator<Item = NodeId>) {
         self.credits.begin_with(order);
+    }
+
+    /// See [`Credits::set_wanted`].
+    pub fn set_wanted(&mut self, node: NodeId, is_wanted: bool) {
+        self.credits.set_wanted(node, is_wanted);
     }
 
     /// Notes the end of a leg. Its messages keep their credits until they are answered or time out.
@@ -241,7 +249,7 @@ impl InFlightTable {
     }
 
     /// How many messages the client may have.
-    fn ready(&self) -> usize {
+    pub fn ready(&self) -> usize {
         if self.isolating.is_empty() { self.client_ready } else { self.client_ready.min(1) }
     }
 
@@ -295,6 +303,7 @@ impl InFlightTable {
         });
         let count = self.delivered.len() - before;
         if count > 0 {
+            self.deliveries += count as u64;
             self.next_timeout = self.next_timeout.min(delivered.deadline);
             self.credits.received(node, count, now);
         }
@@ -444,6 +453,11 @@ impl InFlightTable {
         self.delivered.len()
     }
 
+    /// Takes the number of deliveries since the last call.
+    pub const fn take_deliveries(&mut self) -> u64 {
+        std::mem::replace(&mut self.deliveries, 0)
+    }
+
     pub(crate) fn delivered_ids(&self) -> impl Iterator<Item = MessageId> {
         self.delivered.keys().copied()
     }
@@ -480,6 +494,7 @@ impl InFlightTable {
             self.passes_late || self.delivered.len() <= self.ready(),
             "a delivery beyond RDY"
         );
+        self.deliveries += 1;
         step(Step::Deliver(message));
     }
 
@@ -607,6 +622,18 @@ mod tests {
 
         table.lost(1, true);
         assert_eq!(settle(&mut table, 0), [Step::Deliver(message(3))]);
+    }
+
+    #[test]
+    fn an_unwanted_node_gives_its_credits_to_the_others_and_asks_in_vain() {
+        let mut table = in_flight_table(2);
+        table.set_wanted(0, false);
+        table.notified(0);
+        let mut steps = Vec::new();
+        table.settle(at(0), &mut |step| steps.push(step));
+        let ready = |node, ready| Step::Ready(ReadyUpdate { node, ready });
+        assert_eq!(steps, [ready(0, 0), ready(1, 2)]);
+        assert_eq!(table.next_due(), Moment::MAX);
     }
 
     #[test]

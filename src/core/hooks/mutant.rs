@@ -7,10 +7,13 @@
 //! The table below gives each bug its id, its name, its set and its meaning. [`Mutant::place`] says
 //! which scenario finds it.
 
+#[macro_use]
+mod hook;
 mod place;
 mod planting;
 mod set;
 
+pub use self::hook::seed_of_the_process;
 pub use self::place::Place;
 pub use self::planting::{IS_AVAILABLE, is_planted, plant};
 pub use self::set::Set;
@@ -439,6 +442,18 @@ mutants! {
         "a library that asks for a topic before its first message gets no node",
     F14 NamesNodeForDeletedTopic Fleet
         "a library that asks for a deleted topic gets a node, and creates the topic again",
+    F15 WantsNoLateNode Fleet
+        "a lookup consumer gets no leg to a node that is new or has restarted",
+    F16 IgnoresSingleReady Fleet
+        "a lookup consumer with a RDY of 1 gets no legs to the nodes that it has found",
+    F17 MatchesEachConsumer Fleet
+        "a consumer that dials fixed addresses gets legs too",
+    F18 KeepsLateNodes Fleet
+        "the legs to a new node stay after the library has found it",
+    F19 LegsTakeWholeReady Fleet
+        "the legs of a lookup consumer get the credits that its own subscription still uses",
+    F20 LegCreatesChannel Fleet
+        "the leg of a lookup consumer creates a channel, and so undoes its deletion",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",
@@ -466,35 +481,6 @@ impl std::fmt::Debug for Mutant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.id())
     }
-}
-
-/// The hook of a planted bug.
-///
-/// - `mutant!(SkipsScrub, return)` does `return` where that bug is planted.
-/// - `mutant!(SkipsScrub && is_late, return)` does so only if `is_late`.
-/// - `mutant!(SkipsScrub)` says whether the bug is planted.
-#[macro_export]
-macro_rules! mutant {
-    ($name:ident) => {
-        $crate::mutant::is_planted($crate::mutant::Mutant::$name)
-    };
-    ($name:ident && $when:expr, $($bug:tt)+) => {
-        if $crate::mutant!($name) && $when {
-            $($bug)+;
-        }
-    };
-    ($name:ident, $($bug:tt)+) => {
-        if $crate::mutant!($name) {
-            $($bug)+;
-        }
-    };
-}
-
-/// For the bug `SeedsRngPerProcess`: a seed that is another one in each process.
-pub fn seed_of_the_process() -> u64 {
-    #[allow(clippy::disallowed_types, reason = "the bug")]
-    let state = std::hash::RandomState::new();
-    std::hash::BuildHasher::hash_one(&state, 0)
 }
 
 #[cfg(test)]

@@ -20,8 +20,8 @@ const BUFFERING_REFUSED: &str = "output buffer timeout";
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Purpose {
     Consume,
-    /// For a client of a node's own port. It must not come before the home's own clients.
-    ConsumeAtHome,
+    /// For a client of a node's own port. It must not come before the other node's own clients.
+    ConsumeBeside,
     Publish,
 }
 
@@ -111,7 +111,9 @@ impl Gateway {
             limit => limit,
         };
         let opening = || connect_with_hints(node, limit, self.hints.as_deref());
-        self.connect_within_limits(dialer, node, opening).await
+        let connected = self.connect_within_limits(dialer, node, opening).await;
+        self.note_reachability(node, &connected);
+        connected
     }
 
     /// Connects over the stream that `opening` brings, and again if the node refuses this gateway's

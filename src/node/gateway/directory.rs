@@ -1,6 +1,6 @@
 //! Where a gateway finds nodes: in gossip, or at lookups and in its flags.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use grapevine_config::{Options, TlsRequired};
 use grapevine_gossip::Producer;
 use grapevine_http::LookupSource as _;
 use grapevine_net::sockets::host_port;
-use grapevine_net::task::{self, Tasks};
+use grapevine_net::task::Tasks;
 use grapevine_net::{Credentials, HttpClient, MemberAddresses, MemberAnswers, MemberSource};
 use grapevine_protocol::documents::{
     ChannelsDocument, Member, MembersDocument, NodeProducer, NodesDocument, TopicsDocument,
@@ -21,6 +21,7 @@ use rand::seq::SliceRandom as _;
 use tokio::sync::{mpsc, watch};
 
 use super::lookups::{IfLate, Lookups};
+use super::topic_watches::TopicWatches;
 use crate::peer_reports::PeerReports;
 use crate::registry::Registry;
 
@@ -31,7 +32,7 @@ pub(crate) const OWN: &str = "this node";
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time between two checks of gossip for changes that it does not report.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the list of all nodes is cached. Making it visits every topic.
 const PEERS_CACHE_TIME: Duration = Duration::from_millis(250);
@@ -75,8 +76,6 @@ enum Source {
     Lookups { lookups: Lookups, named: Vec<String> },
 }
 
-type Watched = HashMap<TopicName, watch::Sender<Option<Vec<String>>>>;
-
 /// The nodes of the cluster. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Directory {
@@ -84,8 +83,7 @@ pub(crate) struct Directory {
     /// Tells which nodes stop; `None` without a node.
     reports: Option<Arc<PeerReports>>,
     options: Arc<Options>,
-    /// All clients of a topic share one watch.
-    watched: Arc<Mutex<Watched>>,
+    watched: TopicWatches<Vec<String>>,
     all: Arc<Mutex<(Option<Instant>, Vec<Peer>)>>,
 }
 
@@ -100,7 +98,7 @@ impl Directory {
             source,
             reports: Some(reports),
             options,
-            watched: Arc::default(),
+            watched: TopicWatches::default(),
             all: Arc::default(),
         }
     }
@@ -113,46 +111,26 @@ impl Directory {
         options: Arc<Options>,
     ) -> Self {
         let source = Source::Lookups { lookups: Lookups::new(lookups, http), named };
-        Self { source, reports: None, options, watched: Arc::default(), all: Arc::default() }
+        Self {
+            source,
+            reports: None,
+            options,
+            watched: TopicWatches::default(),
+            all: Arc::default(),
+        }
     }
 
     /// Follows the nodes of a topic, for as long as the receiver is kept.
     pub(crate) fn watch(&self, topic: &TopicName) -> Listed {
-        let mut watched = self.watched.lock();
-        if let Some(sender) = watched.get(topic) {
-            return sender.subscribe();
-        }
-        let (sender, receiver) = watch::channel(None);
-        watched.insert(topic.clone(), sender.clone());
         let directory = self.clone();
-        let topic = topic.clone();
-        task::spawn(async move {
-            let report = |nodes: Vec<String>| {
-                sender.send_if_modified(|known| known.replace(nodes.clone()) != Some(nodes));
-            };
-            tokio::select! {
-                () = directory.follow(&topic, report) => {}
-                () = directory.unwatched(&topic, &sender) => {}
-            }
-        });
-        receiver
+        self.watched.watch(topic, |topic, report| async move {
+            directory.follow(&topic, |nodes| report.send(nodes)).await;
+        })
     }
 
     /// The topics that have consumers at this gateway.
     pub(crate) fn watched_topics(&self) -> Vec<TopicName> {
-        self.watched.lock().keys().cloned().collect()
-    }
-
-    /// Returns when the last receiver is gone, and no new one can come.
-    async fn unwatched(&self, topic: &TopicName, sender: &watch::Sender<Option<Vec<String>>>) {
-        loop {
-            sender.closed().await;
-            let mut watched = self.watched.lock();
-            if sender.is_closed() {
-                watched.remove(topic);
-                return;
-            }
-        }
+        self.watched.topics()
     }
 
     /// Calls `report` with the topic's nodes whenever they may have changed. Never returns.

@@ -4,10 +4,11 @@
 //! not read holds the nodes back through TCP.
 
 mod answers;
+mod frames;
 mod leg;
 mod open;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,12 +17,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_broker::{Signal as _, WorkerState};
-use grapevine_client::{ClientError as LegError, Nodes};
-use grapevine_gateway::{Departure, InFlightTable, NodeId, Step, UNLISTED_IDLE_MAX, Verdict};
+use grapevine_client::Nodes;
+use grapevine_gateway::{Departure, InFlightTable, NodeId, UNLISTED_IDLE_MAX, Verdict};
 use grapevine_leases::JobLease;
 use grapevine_net::task::{self, Tasks};
-use grapevine_protocol::frame::{self, Frame};
-use grapevine_protocol::{ChannelName, ClientError, Code, Moment, TopicName};
+use grapevine_protocol::{ChannelName, ClientError, Moment, TopicName};
 use tokio::time::{Sleep, sleep, timeout};
 use tracing::{debug, info};
 
@@ -29,11 +29,8 @@ use self::leg::Leg;
 use self::open::{Event, SubAnswers};
 use super::directory::OWN;
 use super::metrics::GaugeShare;
-use super::words::{END_ISOLATION, ISOLATE, lease_in, timestamp_in};
 use super::{ClientDialer, Gateway, Purpose};
-use crate::Topic;
-use crate::client::Client;
-use crate::tcp::session::Answer;
+use crate::client::{Client, LegCounts};
 
 /// How long a command waits for the nodes.
 const LEG_TIMEOUT: Duration = Duration::from_secs(1);
@@ -41,16 +38,18 @@ const LEG_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest pause before a node is tried again.
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
-/// Legs are not read while the client's output is longer.
-const OUTPUT_BYTES_MAX: usize = 128 * 1024;
+/// The same for a lookup consumer. A node at its limit of legs may be tried by thousands.
+const LOOKUP_RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// Which nodes a client gets legs to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Reach {
+pub(crate) enum Reach {
     /// All that deliver its topic. It is a client of a gateway's port.
     Cluster,
     /// The topic's home. It is subscribed at the own node too.
     Home,
+    /// Those that a lookup consumer does not serve, and the own node. It is subscribed there too.
+    Lookup,
 }
 
 /// A client's shares of the gateway's metrics.
@@ -69,6 +68,10 @@ pub(crate) struct Legs {
     channel: ChannelName,
     nodes: Nodes,
     legs: BTreeMap<NodeId, Leg>,
+    /// The listed nodes to which a lookup consumer has had a leg.
+    had_leg: BTreeSet<String>,
+    /// When the session must look at the legs, although nothing has happened.
+    session_due: Moment,
     last_id: NodeId,
     /// The leg that is read first, so that a busy one does not shut out the others.
     first: NodeId,
@@ -98,6 +101,7 @@ pub(crate) struct Legs {
     timer: Pin<Box<Sleep>>,
     armed: Moment,
     counted: Counted,
+    counts: LegCounts,
 }
 
 impl Legs {
@@ -135,19 +139,21 @@ impl Legs {
         self.in_flight_table.begin_with(order);
     }
 
-    /// One leg that follows the topic's home, for a client that is subscribed at the own node.
-    pub(crate) fn to_home(
+    /// Legs for a client that is subscribed at the own node. Its session
+    /// [lists](Self::list_members) their nodes.
+    pub(crate) fn beside(
+        reach: Reach,
         gateway: &Arc<Gateway>,
         client: &Arc<Client>,
         secret: &[u8],
-        topic: &Topic,
+        topic: TopicName,
         channel: ChannelName,
     ) -> Self {
-        let mut legs =
-            Self::new(Reach::Home, gateway, client, secret, topic.name().clone(), channel);
-        legs.take_event(Event::Role(topic.watch_home()));
+        let mut legs = Self::new(reach, gateway, client, secret, topic, channel);
         legs.await_stop();
-        legs.in_flight_table.pass_late_messages();
+        if reach == Reach::Home {
+            legs.in_flight_table.pass_late_messages();
+        }
         legs
     }
 
@@ -162,14 +168,17 @@ impl Legs {
         let metrics = &gateway.metrics;
         let purpose = match reach {
             Reach::Cluster => Purpose::Consume,
-            Reach::Home => Purpose::ConsumeAtHome,
+            Reach::Home | Reach::Lookup => Purpose::ConsumeBeside,
         };
+        let retry_max = if reach == Reach::Lookup { LOOKUP_RETRY_MAX } else { RETRY_MAX };
         Self {
             reach,
             gateway: Arc::clone(gateway),
             dialer: gateway.dialer(client, secret, purpose),
-            nodes: Nodes::new(&[], RETRY_MAX),
+            nodes: Nodes::new(&[], retry_max),
             legs: BTreeMap::new(),
+            had_leg: BTreeSet::new(),
+            session_due: Moment::MAX,
             last_id: 0,
             first: 0,
             in_flight_table: InFlightTable::default(),
@@ -193,9 +202,21 @@ impl Legs {
                 legs: metrics.legs.share(0),
                 waiting: metrics.waiting.share(0),
             },
+            counts: client.leg_counts(),
             topic,
             channel,
         }
+    }
+
+    pub(crate) const fn reach(&self) -> Reach {
+        self.reach
+    }
+
+    /// Whether a leg brings the messages of the own node, in the place of a subscription there.
+    pub(crate) fn has_own_leg(&self) -> bool {
+        self.reach == Reach::Lookup
+            && !self.is_closing
+            && self.legs.values().any(|leg| leg.node() == OWN)
     }
 
     /// Returns when all nodes have answered SUB, or after a second. Slow ones join later.
@@ -221,6 +242,11 @@ impl Legs {
         }
     }
 
+    /// Lets the client's task be woken at `due`, unless the legs are closing.
+    pub(crate) const fn wake_at(&mut self, due: Moment) {
+        self.session_due = due;
+    }
+
     /// Takes the client's RDY.
     pub(crate) fn set_ready(&mut self, count: u64) {
         if !self.is_closing {
@@ -228,10 +254,12 @@ impl Legs {
         }
     }
 
-    /// The number of jobs that the client has from the legs, unless it can answer none of them.
+    /// The number of jobs from the legs that take credits of the client.
     pub(crate) fn running(&self) -> u64 {
         let table = &self.in_flight_table;
-        if table.has_any_of(None) { table.delivered() as u64 } else { 0 }
+        // The jobs of a lost home come again from the next one, and must not wait for themselves.
+        let keeps_lost = self.reach == Reach::Lookup && !self.is_stopping;
+        if keeps_lost || table.has_any_of(None) { table.delivered() as u64 } else { 0 }
     }
 
     /// Does all that can be done at once; later events wake the client. Returns whether there is
@@ -250,7 +278,7 @@ impl Legs {
     /// for those that are under way, so that it causes no redeliveries.
     pub(crate) fn is_over(&self) -> bool {
         let has_all = self.are_closed() || !self.is_stopping;
-        self.is_closing && has_all && !self.in_flight_table.has_any_of(None)
+        self.is_closing && has_all && self.running() == 0
     }
 
     /// Returns when `output` has the errors about earlier commands, so that the response to the
@@ -280,6 +308,7 @@ impl Legs {
         self.begin_closing();
         self.in_flight_table.end();
         self.settle(&mut BytesMut::new());
+        self.report_counts(0);
         let mut farewells = Tasks::default();
         for leg in self.legs.into_values() {
             farewells.spawn(leg.end());
@@ -344,8 +373,19 @@ impl Legs {
         }
         self.counted.legs.set(self.legs.len());
         self.counted.waiting.set(self.in_flight_table.waiting());
+        self.report_counts(self.in_flight_table.delivered());
         self.arm(cx, now);
         has_more
+    }
+
+    /// Lets `/stats` show all that a lookup consumer gets, at the node of its connection.
+    fn report_counts(&mut self, in_flight: usize) {
+        if self.reach == Reach::Lookup {
+            self.counts.ready = self.in_flight_table.ready() as u64;
+            self.counts.in_flight = in_flight as u64;
+            self.counts.messages += self.in_flight_table.take_deliveries();
+            self.client.set_leg_counts(self.counts);
+        }
     }
 
     fn review_departure(&mut self, now: Moment) {
@@ -365,80 +405,6 @@ impl Legs {
         }
     }
 
-    /// Reads one leg. Returns `true` if `output` is full.
-    fn read(
-        &mut self,
-        id: NodeId,
-        cx: &mut Context<'_>,
-        output: &mut BytesMut,
-        now: Moment,
-    ) -> Result<bool, LegError> {
-        let Some(leg) = self.legs.get_mut(&id) else { return Ok(false) };
-        while output.len() < OUTPUT_BYTES_MAX {
-            let wire = leg.wire();
-            let passed =
-                self.in_flight_table.admit(id, now, |it| wire.pass_timed_messages(output, it));
-            if passed > 0 {
-                leg.note_message(now);
-                continue;
-            }
-            match leg.wire().frame()? {
-                Some(Frame::Message(message)) => {
-                    leg.note_message(now);
-                    let step = &mut |step| carry_out(step, output, Some(leg));
-                    self.in_flight_table.arrived(id, message, now, step);
-                }
-                Some(Frame::Response(data)) => match &*data {
-                    frame::READY => self.in_flight_table.notified(id),
-                    frame::IDLE => self.in_flight_table.notified_idle(id, now),
-                    ISOLATE => self.in_flight_table.set_isolated(id, true),
-                    END_ISOLATION => self.in_flight_table.set_isolated(id, false),
-                    frame::CLOSE_WAIT => leg.note_closed(),
-                    words => {
-                        if let Some(timestamp) = timestamp_in(words) {
-                            leg.note_lease_timestamp(timestamp);
-                        } else if let Some(lease) = lease_in(words, now) {
-                            leg.note_message(now);
-                            let lease = lease.with_timestamp(leg.take_lease_timestamp());
-                            self.in_flight_table.leased(id, lease, now);
-                        }
-                    }
-                },
-                Some(Frame::Error(data)) => {
-                    let text = String::from_utf8_lossy(&data).into_owned();
-                    let Some(error) = ClientError::parse(&text).filter(|it| !it.is_fatal()) else {
-                        let address = leg.node().into();
-                        return Err(LegError::Refused { address, text });
-                    };
-                    // This answers the gateway's own TOUCH of a message that had to wait here.
-                    if error.code == Code::TouchFailed && !self.has_touched {
-                        continue;
-                    }
-                    frame::error(output, &error);
-                    self.unrefused = self.unrefused.saturating_sub(1);
-                }
-                None => match leg.wire().poll_read_in_time(cx) {
-                    Poll::Ready(read) => read?,
-                    Poll::Pending => return Ok(false),
-                },
-            }
-        }
-        Ok(true)
-    }
-
-    fn settle(&mut self, output: &mut BytesMut) {
-        self.in_flight_table.settle(self.gateway.clock.moment(), &mut |step| {
-            let leg = match &step {
-                Step::Deliver(_) => None,
-                Step::Touch(node, _) | Step::GiveBack(node, _) | Step::TakeLease(node, _) => {
-                    self.legs.get_mut(node)
-                }
-                Step::Ready(update) => self.legs.get_mut(&update.node),
-            };
-            carry_out(step, output, leg);
-        });
-    }
-
     fn lose(&mut self, id: NodeId, cause: &str, now: Moment) {
         let Some(leg) = self.legs.remove(&id) else { return };
         let node = leg.node();
@@ -446,7 +412,7 @@ impl Legs {
         // Only the ids of Grapevine's nodes are unique in the cluster.
         self.in_flight_table.lost(id, leg.is_to_grapevine());
         self.nodes.ended(node, now, rand::random());
-        if node == OWN && leg.is_listed() {
+        if self.reach == Reach::Cluster && node == OWN && leg.is_listed() {
             self.client.wake.close(); // the channel was deleted: a direct client is closed too
         }
     }
@@ -457,7 +423,8 @@ impl Legs {
         let has_unlisted = self.legs.values().any(|leg| !leg.is_listed());
         let check = has_unlisted.then(|| now + UNLISTED_IDLE_MAX);
         let of_cores = self.in_flight_table.next_due().min(self.departure.next_due());
-        let due = retry.into_iter().chain(check).fold(of_cores, Moment::min);
+        let session = Some(self.session_due).filter(|_| !self.is_closing);
+        let due = [retry, check, session].into_iter().flatten().fold(of_cores, Moment::min);
         if self.armed <= now || due < self.armed {
             self.armed = due;
             if due < Moment::MAX {
@@ -468,17 +435,5 @@ impl Legs {
             self.armed = Moment::MAX;
             cx.waker().wake_by_ref();
         }
-    }
-}
-
-/// Writes a step to the client's `output`, or to the leg that it names.
-fn carry_out(step: Step, output: &mut BytesMut, leg: Option<&mut Leg>) {
-    match (step, leg) {
-        (Step::Deliver(message), _) => frame::pass_on(output, &message),
-        (Step::Touch(_, id), Some(leg)) => leg.send(Answer::Touch(id)),
-        (Step::GiveBack(_, id), Some(leg)) => leg.send(Answer::Unseen(id)),
-        (Step::TakeLease(_, id), Some(leg)) => leg.send(Answer::LeaseTaken(id)),
-        (Step::Ready(update), Some(leg)) => leg.send(Answer::Ready(update.ready as u64)),
-        (_, None) => {}
     }
 }

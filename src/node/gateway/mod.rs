@@ -21,8 +21,8 @@
 //! Nothing is fetched ahead of RDY, because it would age here while other consumers are idle.
 //!
 //! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no
-//! topics. If a topic has a home, a node lists only that. A consumer at the node's own port then
-//! gets a leg too (`tcp/session/home.rs`), through a tunnel to the gossip port.
+//! topics. If a topic has a home, a node lists only that. A consumer at the node's own port may
+//! get legs too (`tcp/session/other_nodes.rs`), through tunnels to the gossip ports.
 //!
 //! The broker's `Notifier` sends `_ready_` and `_idle_`. The package `grapevine-gateway` has the
 //! decisions about credits.
@@ -36,11 +36,13 @@ mod gossip_addresses;
 pub(super) mod http_consumer;
 pub(super) mod interest;
 pub(super) mod legs;
+pub(super) mod lookup_consumers;
 pub(super) mod lookups;
 pub(super) mod metrics;
 mod reachability;
 pub(super) mod receipt;
 pub(super) mod relay;
+mod topic_watches;
 pub(super) mod tunnel;
 mod turns;
 pub(super) mod words;
@@ -54,13 +56,14 @@ use grapevine_client::{ClientError, Dialer, Terms, Wire};
 use grapevine_clock::Clock;
 use grapevine_config::{Options, TlsRequired};
 use grapevine_executor::Request;
+use grapevine_gossip::NodeId;
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{AddressHints, Credentials, HttpClient, Limits, Members};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::Queue;
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tracing::{info, warn};
 
 use self::answer_times::AnswerTimes;
@@ -69,6 +72,8 @@ use self::directory::{Directory, OWN};
 use self::gossip_addresses::GossipAddresses;
 use self::http_consumer::HttpConsumers;
 use self::interest::Interests;
+use self::legs::Reach;
+use self::lookup_consumers::LookupConsumers;
 use self::metrics::GatewayMetrics;
 use self::reachability::Reachability;
 use self::turns::Turns;
@@ -156,7 +161,9 @@ impl Gateway {
         let open = Arc::new(SessionOptions { is_tls_required: false, ..(*open).clone() });
         let directory =
             Directory::of_node(Arc::clone(registry), Arc::clone(reports), Arc::clone(options));
-        Self::new(options, tls, Some(Port::of_node(registry, forwarder, open)), directory, handles)
+        let lookup_consumers = Some(LookupConsumers::new(registry, options));
+        let own = Port { lookup_consumers, ..Port::of_node(registry, forwarder, open) };
+        Self::new(options, tls, Some(own), directory, handles)
     }
 
     pub(crate) fn new(
@@ -287,6 +294,11 @@ impl Gateway {
         Arc::clone(&self.handles)
     }
 
+    /// `None` without a node.
+    pub(crate) fn lookup_consumers(&self) -> Option<&Arc<LookupConsumers>> {
+        self.own.as_ref()?.lookup_consumers.as_ref()
+    }
+
     fn registry(&self) -> Option<&Arc<Registry>> {
         self.own.as_ref()?.registry.as_ref()
     }
@@ -312,7 +324,8 @@ impl Gateway {
             registry,
             forwarder,
             gateway,
-            to_homes: None,
+            to_other_nodes: None,
+            lookup_consumers: None,
             behind: None,
         };
         tasks.spawn(listener::serve(listener, port, self.handles(), self.stop.subscribe()));
@@ -363,30 +376,42 @@ impl Gateway {
         self.await_consumers(tokio::time::Instant::now() + DISMISSAL_TIME_MAX).await;
     }
 
-    /// Connects to the member with the id `home`, through its gossip port. Several nodes may
+    /// Connects to the member with the id `node`, through its gossip port. Several nodes may
     /// announce one TCP address.
-    async fn connect_home(&self, dialer: &Dialer, home: &str) -> Result<Connected, ClientError> {
-        let found = self.registry().and_then(|registry| {
-            let mut members = registry.cluster().handle().members().into_iter();
-            Some((registry, members.find(|member| member.node.to_string() == home)?))
-        });
-        let Some((registry, member)) = found else {
-            let source = Arc::new(io::Error::other("the home is no member"));
-            return Err(ClientError::Io { address: home.into(), source });
+    async fn connect_member(
+        &self,
+        dialer: &Dialer,
+        node: &str,
+        reach: Reach,
+    ) -> Result<Connected, ClientError> {
+        let failure = |text: &'static str| ClientError::Io {
+            address: node.into(),
+            source: Arc::new(io::Error::other(text)),
         };
-        self.forwarder().expect("a gateway with a registry can forward").note_use();
-        let opening = || {
-            tunnel::open(
-                registry.cluster().handle(),
-                member.node,
-                member.address,
-                self.down_members.subscribe(),
-            )
-        };
-        let address = member.address.to_string();
-        let mut connected = self.connect_within_limits(dialer.clone(), &address, opening).await?;
-        connected.node = home.into();
-        Ok(connected)
+        let gossip = self.registry().expect("only a node has its own port").cluster().handle();
+        let id = u64::from_str_radix(node, 16).map(NodeId).expect("the list was made from ids");
+        let member = gossip.address_of(id).ok_or_else(|| failure("the node is no member"))?;
+        let mut place = None;
+        if let Some(consumers) = self.lookup_consumers().filter(|_| reach == Reach::Lookup) {
+            place = Some(consumers.place_for_outgoing().map_err(|_| failure("too many legs"))?);
+        } else {
+            self.forwarder().expect("a gateway with a registry can forward").note_use();
+        }
+        let opening = || tunnel::open(gossip, id, member, self.down_members.subscribe());
+        let address = member.to_string();
+        let connected = self.connect_within_limits(dialer.clone(), &address, opening).await;
+        // A lookup consumer is no worse off than with nsqd, so its failures are no trouble.
+        if reach == Reach::Home {
+            self.note_reachability(&address, &connected);
+        }
+        Ok(Connected { node: node.into(), _place: place, ..connected? })
+    }
+
+    fn note_reachability(&self, node: &str, connected: &Result<Connected, ClientError>) {
+        match connected {
+            Ok(_) => self.reachability.reached(node),
+            Err(error) => self.reachability.failed(node, &error.cause()),
+        }
     }
 
     /// The socket counts as a client's, so that the topics' files keep their handles.
@@ -405,15 +430,10 @@ impl Gateway {
             let handle = self.handles.quota(Caller::Client, usize::MAX).acquire().await;
             let stream = opening.await.map_err(io_error)?;
             let (wire, terms) = dialer.connect_over(&address, Box::new(stream)).await?;
-            Ok(Connected { node: address, wire, terms, _handle: Some(handle) })
+            Ok(Connected { node: address, wire, terms, _handle: Some(handle), _place: None })
         };
         let connected = tokio::time::timeout(ANSWER_TIME_MAX, connecting).await;
-        let connected = connected.unwrap_or_else(|_| Err(io_error(io::ErrorKind::TimedOut.into())));
-        match &connected {
-            Ok(_) => self.reachability.reached(node),
-            Err(error) => self.reachability.failed(node, &error.cause()),
-        }
-        connected
+        connected.unwrap_or_else(|_| Err(io_error(io::ErrorKind::TimedOut.into())))
     }
 
     /// Connects to the own node for `client`, in memory.
@@ -423,7 +443,7 @@ impl Gateway {
         client: &Arc<Client>,
     ) -> Result<Connected, ClientError> {
         let (wire, terms) = dialer.connect_over(&OWN.into(), Box::new(self.pipe(client))).await?;
-        Ok(Connected { node: OWN.into(), wire, terms, _handle: None })
+        Ok(Connected { node: OWN.into(), wire, terms, _handle: None, _place: None })
     }
 
     fn pipe(&self, client: &Arc<Client>) -> tokio::io::DuplexStream {
@@ -445,9 +465,11 @@ fn with_secret(http: &HttpClient, secret: Option<&Secret>) -> HttpClient {
 
 /// A connection to a node.
 struct Connected {
-    /// What the node is listed as: its address, or the id of a home.
+    /// What the node is listed as: its address, or for a tunnel its id.
     node: Arc<str>,
     wire: Wire,
     terms: Terms,
     _handle: Option<OpenHandle>,
+    /// Its place among the legs of lookup consumers.
+    _place: Option<OwnedSemaphorePermit>,
 }

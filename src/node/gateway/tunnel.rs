@@ -1,9 +1,9 @@
-//! Carries a consumer's leg to the gossip port of its topic's home.
+//! Carries the leg of a consumer at a node's own port to the gossip port of another node.
 //!
 //! ```text
-//! Legs -- pipe -- carry ~~ stream ~~ carry -- pipe -- Session at the home
+//! Legs -- pipe -- carry ~~ stream ~~ carry -- pipe -- Session at the other node
 //! ```
-//! A topic gets its home without any setting of the network. So this leg must work wherever gossip
+//! These legs come without any setting of the network. So they must work wherever gossip
 //! does, also if the nodes cannot reach each other's TCP ports or do not trust each other's
 //! certificates. The client's node has checked its permissions, as for a forwarded publish.
 
@@ -36,15 +36,15 @@ const PIECE_BYTES_MIN: usize = 1_024;
 /// How long one direction may go on after the other has ended, to deliver the last answers.
 const LINGER_MAX: Duration = Duration::from_secs(5);
 
-/// Opens a tunnel to `home`, which gossips at `address`. The caller limits the time.
+/// Opens a tunnel to `node`, which gossips at `address`. The caller limits the time.
 pub(super) async fn open(
     gossip: &Handle,
-    home: NodeId,
+    node: NodeId,
     address: SocketAddr,
     down: watch::Receiver<Processes>,
 ) -> io::Result<DuplexStream> {
     let stream = Stream::open(gossip, peer_stream::LEG, address).await?;
-    if stream.peer().node != home {
+    if stream.peer().node != node {
         return Err(io::Error::other("another node has the address"));
     }
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
@@ -103,7 +103,7 @@ async fn serve(
     Ok(())
 }
 
-/// The heartbeats of a leg are too rare to tell that the other node is gone. The home must take its
+/// The heartbeats of a leg are too rare to tell that the other end is gone. The node must take its
 /// messages back then, and the gateway must not deliver them out of order when the link returns.
 async fn carry_while_in_reach(
     stream: Stream,
@@ -129,7 +129,7 @@ async fn carry(mut stream: Stream, pipe: DuplexStream) {
         }
     });
     if let Err(error) = carried.await {
-        debug!(%error, "the leg of a consumer to its home has ended");
+        debug!(%error, "the tunnel of a leg has ended");
     }
 }
 

@@ -4,8 +4,36 @@ use grapevine_broker::WorkerState;
 use grapevine_leases::JobLease;
 use grapevine_protocol::{MessageId, Moment};
 
+use crate::client::Protection;
+
 /// After `SUB topic channel`: the leg asks the node for its own messages alone.
 pub(crate) const NODE_SCOPE: &[u8] = b"scope=node";
+
+/// After `SUB topic channel`: the leg is that of a lookup consumer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct LookupLeg {
+    /// That of the consumer's own connection.
+    pub(crate) protection: Protection,
+    /// Whether the consumer has had no leg to this node since it was listed.
+    pub(crate) is_first: bool,
+}
+
+impl LookupLeg {
+    pub(crate) fn word(self) -> String {
+        let Protection { has_tls, has_secret } = self.protection;
+        let flags = [(has_tls, "tls"), (has_secret, "secret"), (self.is_first, "first")];
+        let names = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| *name);
+        format!("lookup={}", Vec::from_iter(names).join(","))
+    }
+
+    /// Reads the [`word`](Self::word).
+    pub(crate) fn read(words: &[u8]) -> Option<Self> {
+        let flags = str::from_utf8(words).ok()?.strip_prefix("lookup=")?;
+        let has = |name| flags.split(',').any(|flag| flag == name);
+        let protection = Protection { has_tls: has("tls"), has_secret: has("secret") };
+        Some(Self { protection, is_first: has("first") })
+    }
+}
 
 /// After `REQ id 0`: no client has seen the message, so its delivery was no attempt.
 pub(crate) const UNSEEN: &[u8] = b"unseen";
@@ -95,6 +123,16 @@ mod tests {
         assert_eq!(timestamp_in(of_timestamp(i64::MIN).as_bytes()), Some(i64::MIN));
         let id = MessageId::from_u64(0xabc);
         assert_eq!(taken_lease_in(of_taken_lease(id).as_bytes()), Some(id));
+    }
+
+    #[test]
+    fn the_word_of_a_lookup_leg_is_read_as_it_was_written() {
+        for bits in 0..8 {
+            let protection = Protection { has_tls: bits & 1 > 0, has_secret: bits & 2 > 0 };
+            let leg = LookupLeg { protection, is_first: bits & 4 > 0 };
+            assert_eq!(LookupLeg::read(leg.word().as_bytes()), Some(leg));
+        }
+        assert_eq!(LookupLeg::read(NODE_SCOPE), None);
     }
 
     #[test]

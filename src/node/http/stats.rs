@@ -174,10 +174,12 @@ impl Clients {
     }
 
     fn channel(&self, channel: BrokerChannel, quantiles: &[f64]) -> ChannelStats {
-        let clients = self.by_id.as_ref().map(|by_id| {
-            let connected = channel.consumers.keys().filter_map(|id| by_id.get(id));
-            connected.map(|client| self.client(client, Vec::new())).collect()
-        });
+        let listed = |are_legs: bool| {
+            let by_id = self.by_id.as_ref()?;
+            let consumers = channel.consumers.iter().filter(|(_, it)| it.is_lookup_leg == are_legs);
+            let connected = consumers.filter_map(|(id, _)| by_id.get(id));
+            Some(connected.map(|client| self.client(client, Vec::new())).collect())
+        };
         ChannelStats {
             channel_name: channel.name.to_string(),
             depth: signed(channel.depth),
@@ -191,7 +193,8 @@ impl Clients {
             requeue_count: channel.requeue_count,
             timeout_count: channel.timeout_count,
             client_count: signed(channel.consumer_count()),
-            clients,
+            clients: listed(false),
+            legs: listed(true).unwrap_or_default(),
             paused: channel.is_paused,
             e2e_processing_latency: latency(channel.latency.as_ref(), quantiles),
         }
@@ -221,6 +224,7 @@ impl Clients {
             .as_ref()
             .map_or(("", ""), |granted| (granted.identity.as_str(), granted.identity_url.as_str()));
         let stats = self.stats.get(&client.id).copied().unwrap_or_default();
+        let legs = client.leg_counts();
         ClientStats {
             client_id: settings.client_id.clone(),
             hostname: settings.hostname.clone(),
@@ -228,11 +232,11 @@ impl Clients {
             remote_address: client.remote_address.clone(),
             origin: settings.origin.clone(),
             state: i32::from(client.state()),
-            ready_count: signed(stats.ready_count),
-            in_flight_count: signed(stats.in_flight_count),
-            message_count: stats.message_count,
-            finish_count: stats.finish_count,
-            requeue_count: stats.requeue_count,
+            ready_count: signed(stats.ready_count + legs.ready),
+            in_flight_count: signed(stats.in_flight_count + legs.in_flight),
+            message_count: stats.message_count + legs.messages,
+            finish_count: stats.finish_count + legs.finished,
+            requeue_count: stats.requeue_count + legs.requeued,
             connect_ts: client.connect_ts,
             sample_rate: settings.sample_rate,
             deflate: layers.is_deflate,

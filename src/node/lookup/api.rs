@@ -21,7 +21,7 @@ use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use http::StatusCode;
 
 use super::Additions;
-use super::unknown_topics::Caller;
+use super::caller::Caller;
 use super::watch::{Wait, aged};
 
 const TOO_MANY_NAMES: ApiError = ApiError::unavailable("TOO_MANY_NAMES");
@@ -82,7 +82,10 @@ async fn lookup(
     additions: Option<Additions>,
 ) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
-    let for_consumer = additions.as_ref().filter(|_| caller == Caller::Consumer);
+    if let Some((additions, remote)) = additions.as_ref().zip(caller.polls_from) {
+        additions.notes.note(topic, &remote.0);
+    }
+    let for_consumer = additions.as_ref().filter(|_| caller.is_consumer);
     let unknown_topics = for_consumer.map(|it| &*it.unknown_topics);
     let answer = Wait::of(&query)?.answer(&*source, unknown_topics, topic, &client).await;
     let mut response = aged(&*source, answer);

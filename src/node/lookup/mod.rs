@@ -1,6 +1,8 @@
 //! Tells clients where topics are: nsqlookupd's two APIs.
 
 pub(crate) mod api;
+mod caller;
+pub(crate) mod notes;
 pub(super) mod tcp;
 pub(crate) mod unknown_topics;
 pub(crate) mod unreachable;
@@ -11,6 +13,7 @@ use std::time::Duration;
 
 use grapevine_auth::http_auth::HttpAuth;
 
+use self::notes::NoteSender;
 use self::unknown_topics::UnknownTopics;
 use self::unreachable::Unreachable;
 use crate::cluster_link::ClusterLink;
@@ -23,6 +26,7 @@ pub(crate) struct LookupServer {
     pub(crate) cluster: ClusterLink,
     pub(crate) unreachable: Arc<Unreachable>,
     pub(crate) unknown_topics: Arc<UnknownTopics>,
+    pub(crate) notes: Arc<NoteSender>,
     pub(crate) handles: Arc<Handles>,
     /// Lookups wait until the start is over.
     pub(crate) startup: Arc<Startup>,
@@ -42,6 +46,7 @@ pub(crate) struct LookupServer {
 pub(crate) struct Additions {
     unreachable: Arc<Unreachable>,
     unknown_topics: Arc<UnknownTopics>,
+    notes: Arc<NoteSender>,
 }
 
 impl LookupServer {
@@ -49,6 +54,7 @@ impl LookupServer {
         Additions {
             unreachable: Arc::clone(&self.unreachable),
             unknown_topics: Arc::clone(&self.unknown_topics),
+            notes: Arc::clone(&self.notes),
         }
     }
 }

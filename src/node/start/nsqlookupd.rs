@@ -19,6 +19,7 @@ use crate::cluster_link::ClusterLink;
 use crate::handles::Handles;
 use crate::http;
 use crate::listener::Listener;
+use crate::lookup::notes::NoteSender;
 use crate::lookup::unknown_topics::UnknownTopics;
 use crate::lookup::unreachable::Unreachable;
 use crate::lookup::{LookupServer, tcp};
@@ -58,6 +59,7 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let server = LookupServer {
         unreachable: Unreachable::new(cluster.clone(), None),
         unknown_topics: UnknownTopics::new(cluster.clone(), None),
+        notes: NoteSender::new(gossip.clone()),
         cluster,
         handles: Handles::of_process(Arc::default()),
         startup: Arc::new(Startup::default()),

@@ -35,8 +35,9 @@ mod awaiting;
 mod delivery;
 mod destination;
 mod forward;
-mod home;
 mod identify;
+mod lookup_consumer;
+mod other_nodes;
 mod parked;
 mod publish;
 mod relay;
@@ -86,13 +87,13 @@ pub(crate) struct Session {
     auth: Option<Box<SessionAuth>>,
     access: Access,
     subscription: Option<Subscription>,
-    /// The subscription at a gateway. Beside `subscription`: the leg to the topic's home.
+    /// The subscription at a gateway. Beside `subscription`: the legs to other nodes.
     legs: Option<Box<Legs>>,
     /// The last RDY, for a leg that opens later.
     ready: u64,
-    /// Beside a leg to the home: the client's leases at this node, which use up credits too.
-    own_leases: u64,
-    /// Whether jobs from that leg have lowered the RDY at this node.
+    /// Beside legs: the client's messages and leases at this node, which use up credits too.
+    own_unanswered: u64,
+    /// Whether the legs have lowered the RDY at this node.
     is_own_ready_limited: bool,
     notifier: Notifier,
     /// Where the current command begins in the input.
@@ -136,7 +137,7 @@ impl Session {
             command_at: 0,
             legs: None,
             ready: 0,
-            own_leases: 0,
+            own_unanswered: 0,
             is_own_ready_limited: false,
             notifier: Notifier::default(),
             client,

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_net::sockets::host_port;
-use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, authorization};
+use grapevine_net::{
+    Answer, CONSUMER_AGENT, Credentials, HttpClient, HttpError, Limits, authorization,
+};
 use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
 use grapevine_protocol::{TopicName, go_duration, read_go_json};
 use serde::Deserialize;
@@ -172,8 +174,9 @@ impl Lookup {
     }
 
     async fn ask(&self, http: &HttpClient, url: &str) -> Result<Answer, ClientError> {
-        let header = self.authorization.as_deref().map(|value| ("authorization", value));
-        http.get(url, header.as_slice()).await.map_err(|error| no_answer(url.to_owned(), error))
+        let mut headers = vec![("user-agent", CONSUMER_AGENT)];
+        headers.extend(self.authorization.as_deref().map(|value| ("authorization", value)));
+        http.get(url, &headers).await.map_err(|error| no_answer(url.to_owned(), error))
     }
 }
 

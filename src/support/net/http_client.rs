@@ -42,6 +42,10 @@ pub const TLS_HEADER: &str = "x-nsq-tls";
 /// caller for a consumer, and names a node for a topic that does not exist.
 pub const ONLY_LOOKS_HEADER: &str = "x-nsq-only-looks";
 
+/// The user agent in the lookups of Grapevine's consumers. They hear of a new node at once, and
+/// need no legs.
+pub const CONSUMER_AGENT: &str = "grapevine";
+
 /// The `Accept` header of NSQ's programs: version 1 of answers, without an envelope.
 ///
 /// Source: `http_api.Client.GETV1`, internal/http_api/api_request.go (nsq 3103474b).

@@ -36,7 +36,9 @@ pub use codec::{Codec, Packed, Stream};
 pub use credentials::{Credentials, authorization};
 pub use deflate::Deflate;
 pub use file::read_bytes;
-pub use http_client::{Answer, HttpClient, HttpError, Limits, ONLY_LOOKS_HEADER, TLS_HEADER};
+pub use http_client::{
+    Answer, CONSUMER_AGENT, HttpClient, HttpError, Limits, ONLY_LOOKS_HEADER, TLS_HEADER,
+};
 pub use http_pool::HttpPool;
 pub use members::{MemberAddresses, MemberAnswers, MemberSource, Members};
 pub use snappy::Snappy;

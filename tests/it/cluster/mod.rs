@@ -5,6 +5,7 @@ mod drain;
 mod drain_backlog;
 mod forget;
 mod late_channels;
+mod lookup_consumers;
 mod lookupd;
 mod message_ids;
 mod missed_channels;

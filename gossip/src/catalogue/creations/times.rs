@@ -14,8 +14,8 @@ const CHANNELS_MAX: usize = 65_536;
 /// during the deletion may announce the channel again.
 const GONE_KEPT_NS: i64 = 7 * 24 * 3600 * 1_000_000_000;
 
-/// `<topic>/<channel>/<own time>/<first judged>/<last judged>/<cleared>/<lacks before>/<left alone>`.
-/// A time of 0 stands for none.
+/// `<topic>/<channel>/<own time>/<first judged>/<last judged>/<cleared>/<lacks before>`, and then
+/// `/<left alone>`. A time of 0 stands for none.
 const CHANNEL_LINE: &str = "#channel=";
 const ALONE_LINE: &str = "#alone=";
 

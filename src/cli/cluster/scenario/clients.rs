@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use grapevine_client::{ClientError, Connection, Message, Options, Producer};
 use grapevine_net::task::Tasks;
+use grapevine_net::{HttpClient, Limits};
 use grapevine_protocol::{ChannelName, MessageId, TopicName};
 use grapevine_simulations::plan::Plan;
 use grapevine_simulations::real_clients::{Attempt, Consumer, RETRY_PAUSE, RealClients};
@@ -24,6 +25,13 @@ use crate::cli::cluster::ports::Service;
 
 /// Time between two attempts of a consumer to connect.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
+
+/// The limits of a consumer's lookup.
+const LOOKUP_LIMITS: Limits = Limits {
+    connect_timeout: Duration::from_secs(1),
+    request_timeout: Duration::from_secs(1),
+    body_bytes_max: 1 << 20,
+};
 
 /// Most bytes of a body. Nodes refuse larger ones by default.
 const BODY_BYTES_MAX: u64 = 1 << 20;
@@ -43,6 +51,8 @@ struct Shared {
     nodes: Vec<String>,
     /// That of its gateway, if consumers use it.
     gateways: Vec<Option<String>>,
+    /// Its HTTP address, if consumers behave like libraries that ask a lookup.
+    lookups: Vec<Option<String>>,
     /// Like simulated clients, these know at once which nodes run.
     running: Mutex<NodeSet>,
     /// Tells each publisher of new messages.
@@ -77,6 +87,7 @@ impl Clients {
         let address = |node: usize, service| cluster.nodes()[node].address(service).to_string();
         let gateway =
             |node| broker.has_gateway_at(node).then(|| address(node, Service::GatewayTcp));
+        let lookup = |node| broker.stock.map(|_| address(node, Service::Http));
         let consumers = core.consumers().to_vec();
         let rest = Rest::new(core.topics());
         let shared = Arc::new(Shared {
@@ -86,6 +97,7 @@ impl Clients {
             topics,
             nodes: (0..plan.nodes).map(|node| address(node, Service::Tcp)).collect(),
             gateways: (0..plan.nodes).map(gateway).collect(),
+            lookups: (0..plan.nodes).map(lookup).collect(),
             running: Mutex::new(cluster.running()),
         });
 
@@ -212,7 +224,7 @@ impl Shared {
             let found = nodes.find_map(|node| Some((node, self.gateways[node].as_ref()?)));
             if let Some((node, address)) = found {
                 // The figures show what the end of a connection has cost.
-                let _ = self.work_at(consumer, address).await;
+                let _ = self.work_at(consumer, address, None).await;
                 first = node + 1;
             }
             sleep(RECONNECT_PAUSE).await;
@@ -225,7 +237,8 @@ impl Shared {
         let mut poll_at = self.now();
         loop {
             if self.running.lock().contains(&node) {
-                let _ = self.work_at(consumer, &self.nodes[node]).await;
+                let _ =
+                    self.work_at(consumer, &self.nodes[node], self.lookups[node].as_deref()).await;
             }
             while poll_at <= self.now() {
                 poll_at += self.core.lock().slow_poll(poll_at).unwrap_or(RECONNECT_PAUSE);
@@ -235,10 +248,21 @@ impl Shared {
     }
 
     /// Takes messages and finishes each after its time, until the connection ends.
-    async fn work_at(&self, consumer: Consumer, address: &str) -> Result<(), ClientError> {
+    async fn work_at(
+        &self,
+        consumer: Consumer,
+        address: &str,
+        lookup: Option<&str>,
+    ) -> Result<(), ClientError> {
         let topic = &self.topics[consumer.topic as usize];
         let mut connection = Connection::open(address, &Options::default()).await?;
         connection.subscribe(&topic.name, &topic.channels[consumer.channel as usize]).await?;
+        if let Some(lookup) = lookup {
+            // This makes it a lookup consumer. Only now is the node sure to list itself.
+            let url = format!("http://{lookup}/lookup?topic={}", topic.name.replace('#', "%23"));
+            // Without an answer it gets no legs, and the figures show what that has cost.
+            let _ = HttpClient::new(LOOKUP_LIMITS, None).of_consumer().get(&url, &[]).await;
+        }
         connection.note_ready(consumer.ready as usize);
 
         // The end of each job, with the number and the id of its message.

@@ -72,10 +72,6 @@ impl Consumers {
         self.leases.get(&consumer)?.get(id)
     }
 
-    pub(crate) fn leases_of(&self, id: ConsumerId) -> u64 {
-        self.leases.get(&id).map_or(0, |leases| leases.len() as u64)
-    }
-
     /// When the first lease times out.
     pub(crate) fn next_lease_deadline(&self) -> Moment {
         self.leases.values().filter_map(WorkerLeases::next_deadline).min().unwrap_or(Moment::MAX)

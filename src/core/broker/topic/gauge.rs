@@ -29,6 +29,8 @@ pub struct Gauge {
     pub unreplicated: u64,
     /// Subscribed connections, without those that are forwarded to a home.
     pub consumers: u64,
+    /// Those of them that are legs of lookup consumers.
+    pub legs: u64,
     /// Messages received since the start of the process.
     pub received: u64,
     /// FINs since the start.

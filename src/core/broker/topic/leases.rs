@@ -65,9 +65,9 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// The number of leases that one consumer answers at this node.
-    pub fn leases_of(&self, channel: &str, consumer: ConsumerId) -> u64 {
-        self.channels.get(channel).map_or(0, |it| it.consumers().leases_of(consumer))
+    /// The number of messages and leases that one consumer has yet to answer at this node.
+    pub fn unanswered_by(&self, channel: &str, consumer: ConsumerId) -> u64 {
+        self.channels.get(channel).map_or(0, |it| it.consumers().unanswered_by(consumer))
     }
 
     /// The channels whose consumers answer leases at this node, each with the number of these.

@@ -67,7 +67,8 @@ pub struct ChannelStats {
 impl ChannelStats {
     /// The number of consumers that count at this node. The sum over all nodes has each once.
     pub fn consumer_count(&self) -> u64 {
-        self.consumers.values().filter(|it| !it.is_counted_elsewhere).count() as u64
+        let counted = self.consumers.values().filter(|it| !it.is_counted_elsewhere);
+        counted.filter(|it| !it.is_lookup_leg).count() as u64
     }
 }
 
@@ -89,6 +90,8 @@ pub struct ConsumerStats {
     pub is_held: bool,
     /// See [`Signal::is_counted_elsewhere`](crate::Signal::is_counted_elsewhere).
     pub is_counted_elsewhere: bool,
+    /// See [`Signal::is_lookup_leg`](crate::Signal::is_lookup_leg).
+    pub is_lookup_leg: bool,
 }
 
 impl<D: grapevine_storage::Disk> Topic<D> {

@@ -150,6 +150,13 @@ impl Mutant {
             Self::HoldsNothing => return at("broker", BUSY_IN_A_LONG_PARTITION),
             // In a fleet, some machine is nearly always silent.
             Self::HoldsForEver => return at("broker", &[]),
+            // Legs are judged between the faults, and those to a late node last for 150 s.
+            Self::WantsNoLateNode | Self::IgnoresSingleReady => {
+                return at("broker", &["run.heal=90s"]);
+            }
+            // A consumer must hold a message at the moment when it gets legs.
+            Self::LegsTakeWholeReady => return at("broker", &["broker.timeout=0.5"]),
+            Self::KeepsLateNodes => return at("broker", &["run.heal=220s", "broker.publish=3"]),
             Self::NamesNodeForDeletedTopic => {
                 &["broker.consumer_poll=10s", "broker.cluster_requests=1.0"]
             }

@@ -19,10 +19,12 @@ impl Legs {
         let now = self.gateway.clock.moment();
         let before = output.len();
         answers.retain(|&answer| {
-            let is_shared = self.reach == Reach::Home;
+            let is_shared = self.reach != Reach::Cluster;
             if is_shared && answer.message().is_some_and(|id| !self.in_flight_table.has(id)) {
                 return true;
             }
+            self.counts.finished += u64::from(matches!(answer, Answer::Finish(_)));
+            self.counts.requeued += u64::from(matches!(answer, Answer::Requeue(..)));
             if self.in_flight_table.has_leases() && self.answer_lease(answer, now) {
                 return false;
             }
@@ -45,8 +47,10 @@ impl Legs {
                     (Verb::Touch, id, self.in_flight_table.touched(id, now))
                 }
             };
-            // An unseen message gets no error, so no node is asked about it.
-            if node.is_none() && matches!(answer, Answer::Unseen(_)) {
+            // An unseen message gets no error, so no node is asked about it. A lookup consumer
+            // would get none from a lost node either, and one can end a program that uses nsqjs.
+            let is_quiet = matches!(answer, Answer::Unseen(_)) || self.reach == Reach::Lookup;
+            if node.is_none() && is_quiet {
                 return false;
             }
             let asked =

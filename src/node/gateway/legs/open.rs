@@ -1,4 +1,4 @@
-//! Opens a client's legs, as the directory lists nodes.
+//! Opens a client's legs, as the directory or its session lists nodes.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -6,7 +6,8 @@ use std::task::{Context, Poll};
 
 use grapevine_broker::Signal as _;
 use grapevine_client::ClientError as LegError;
-use grapevine_gateway::Timeouts;
+use grapevine_gateway::{MemberId, Timeouts};
+use grapevine_gossip::NodeId;
 use grapevine_protocol::{ClientError, Code, request};
 use grapevine_replication::HomeRole;
 use tokio::sync::watch;
@@ -15,7 +16,7 @@ use tracing::{debug, info};
 use super::{Leg, Legs, Reach};
 use crate::gateway::directory::{Listed, OWN};
 use crate::gateway::down_members::Addresses;
-use crate::gateway::words::NODE_SCOPE;
+use crate::gateway::words::{LookupLeg, NODE_SCOPE};
 use crate::gateway::{Connected, relay};
 use crate::listener::stopped;
 
@@ -25,8 +26,6 @@ const FOUNDING: usize = 1;
 
 pub(super) enum Event {
     Listed(Listed),
-    /// The role of the own node, which names the home.
-    Role(watch::Receiver<HomeRole>),
     Opened(String, Box<Result<Connected, LegError>>),
     /// The nodes that are down or out of reach have changed.
     Lost(watch::Receiver<Addresses>),
@@ -79,6 +78,7 @@ impl Legs {
                 let channel = self.channel.clone();
                 let client = Arc::clone(&self.client);
                 let reach = self.reach;
+                let words = self.words_of_sub(&node);
                 self.opening += 1;
                 self.events.spawn(async move {
                     let subscribed = async {
@@ -86,13 +86,12 @@ impl Legs {
                         let mut to = match reach {
                             _ if node == OWN => gateway.connect_own(inside, &client).await?,
                             Reach::Cluster => gateway.connect(&dialer, &node).await?,
-                            Reach::Home => gateway.connect_home(inside, &node).await?,
+                            _ => gateway.connect_member(inside, &node, reach).await?,
                         };
                         let at = to.wire.commands().len();
                         request::sub(to.wire.commands(), &topic, &channel);
-                        // A node that the flags name may be the only way to the topic's home.
-                        if to.terms.rings && !gateway.directory.named().contains(&node) {
-                            request::add_words(to.wire.commands(), at, NODE_SCOPE);
+                        if to.terms.rings {
+                            request::add_words(to.wire.commands(), at, &words);
                         }
                         to.wire.answer().await.map(|_| to)
                     };
@@ -107,10 +106,22 @@ impl Legs {
         }
     }
 
+    fn words_of_sub(&self, node: &String) -> Vec<u8> {
+        if self.reach == Reach::Lookup {
+            let is_first = !self.had_leg.contains(node);
+            LookupLeg { protection: self.client.protection(), is_first }.word().into_bytes()
+        } else if self.gateway.directory.named().contains(node) {
+            // A node that the flags name may be the only way to the topic's home.
+            Vec::new()
+        } else {
+            NODE_SCOPE.to_vec()
+        }
+    }
+
     pub(super) fn take_event(&mut self, event: Event) {
         match event {
             // A new leg would only be closed again.
-            Event::Listed(_) | Event::Role(_) if self.is_stopping => {}
+            Event::Listed(_) if self.is_stopping => {}
             Event::Listed(mut listed) => {
                 let nodes = listed.borrow_and_update().clone();
                 if let Some(nodes) = nodes {
@@ -118,16 +129,6 @@ impl Legs {
                 }
                 self.await_change(async move {
                     listed.changed().await.ok().map(|()| Event::Listed(listed))
-                });
-            }
-            Event::Role(mut roles) => {
-                let role = *roles.borrow_and_update();
-                self.list(match role {
-                    HomeRole::Follows(home) => vec![home.to_string()],
-                    _ => Vec::new(),
-                });
-                self.await_change(async move {
-                    roles.changed().await.ok().map(|()| Event::Role(roles))
                 });
             }
             Event::Opened(node, opened) => {
@@ -194,6 +195,23 @@ impl Legs {
         });
     }
 
+    /// Takes the other nodes that a client of the own port wants.
+    pub(crate) fn list_members(&mut self, wanted: &[MemberId]) {
+        if self.is_closing {
+            return;
+        }
+        let mut nodes = Vec::from_iter(wanted.iter().map(|node| NodeId(*node).to_string()));
+        if self.reach == Reach::Lookup {
+            nodes.push(OWN.to_owned());
+            self.had_leg.retain(|node| nodes.contains(node));
+            // A busy leg would never end, although the library has found its node.
+            for (&id, leg) in &self.legs {
+                self.in_flight_table.set_wanted(id, nodes.iter().any(|node| node == leg.node()));
+            }
+        }
+        self.list(nodes);
+    }
+
     fn list(&mut self, nodes: Vec<String>) {
         let is_first = !std::mem::replace(&mut self.is_listed, true);
         let needs_own = self.needs_own();
@@ -218,7 +236,10 @@ impl Legs {
 
     fn add(&mut self, to: Connected) {
         self.sub_answers.note_no_refusal();
-        let is_listed = &*to.node != OWN || self.needs_own();
+        let is_listed = match self.reach {
+            Reach::Cluster => &*to.node != OWN || self.needs_own(),
+            Reach::Home | Reach::Lookup => self.nodes.is_wanted(&to.node),
+        };
         self.last_id += 1;
         let timeouts = Timeouts::new(
             to.wire.msg_timeout().unwrap_or(self.client.settings().msg_timeout),
@@ -226,6 +247,10 @@ impl Legs {
         );
         let timeouts = timeouts.with_free_returns(to.wire.takes_unseen_requeues());
         self.in_flight_table.opened(self.last_id, to.terms, timeouts);
+        if self.reach == Reach::Lookup {
+            self.in_flight_table.set_wanted(self.last_id, is_listed);
+            self.had_leg.insert(to.node.to_string());
+        }
         let mut leg = Leg::new(to, is_listed, self.gateway.clock.moment());
         self.repeat_lease_reports(&mut leg);
         if self.is_closing {
@@ -236,7 +261,8 @@ impl Legs {
 
     fn failed(&mut self, node: &str, error: &LegError) {
         self.nodes.ended(node, self.gateway.clock.moment(), rand::random());
-        if !relay::is_refusal(error) {
+        // A node refuses a lookup consumer while it lacks the channel, and at its limits.
+        if !relay::is_refusal(error) || self.reach == Reach::Lookup {
             debug!(%error, "cannot open a gateway connection to a node");
             self.sub_answers.note_no_refusal();
             return;

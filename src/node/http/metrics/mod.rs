@@ -20,6 +20,7 @@ use http::{HeaderMap, StatusCode};
 use tokio::sync::Semaphore;
 
 use self::exposition::{Exposition, Format};
+use crate::gateway::lookup_consumers::Limit;
 use crate::statistics::memory;
 use crate::{ClusterLink, Node, stalls, troubles};
 
@@ -64,7 +65,7 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     );
     gauge(
         "grapevine_gateway_legs",
-        "Connections from the gateway to nodes, on behalf of its clients.",
+        "Connections to nodes, on behalf of the clients of the gateway and of this node.",
         gateway.legs.get(),
     );
     let help = "Nodes that refused a connection from the gateway in the last minute.";
@@ -89,6 +90,7 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     let troubles = health.troubles.iter().flat_map(|it| it.parts());
     write_troubles(&mut page, troubles.map(|it| (it.kind, it.topic.clone(), it.channel.clone())));
     write_expiry(&mut page, &node.tls_files);
+    write_leg_limits(&mut page, node);
     topics::write(&mut page, registry, node.options.max_metrics_names, may_wait);
     topics::write_ages(&mut page, registry, node.options.max_metrics_names);
     storage::write(&mut page, registry, may_wait);
@@ -107,6 +109,16 @@ fn write_troubles(page: &mut Exposition, troubles: impl Iterator<Item = (Kind, S
     }
     for ((kind, topic, channel), count) in counts {
         samples.add(&[("kind", kind.name()), ("topic", &topic), ("channel", &channel)], count);
+    }
+}
+
+fn write_leg_limits(page: &mut Exposition, node: &Node) {
+    let help = "Times that a limit has kept legs from a lookup consumer, by the limit.";
+    let mut samples = page.metric("grapevine_leg_limits_total", help);
+    let Some(consumers) = node.gateway.lookup_consumers() else { return };
+    for limit in Limit::ALL {
+        let unsent = if limit == Limit::Notes { node.lookup_notes.dropped() } else { 0 };
+        samples.add(&[("limit", limit.name())], consumers.times_reached(limit) + unsent);
     }
 }
 

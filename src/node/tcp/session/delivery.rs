@@ -19,16 +19,17 @@ use grapevine_leases::JobLease;
 use grapevine_protocol::{
     ChannelName, ClientError, ClientState, MessageId, Moment, TopicName, Verb, frame,
 };
+use tokio::sync::OwnedSemaphorePermit;
 use tracing::error;
 
+use super::other_nodes::OtherNodes;
 use super::{PULL_BYTES_MAX, Session};
 use crate::gateway::legs::Legs;
 use crate::gateway::words::{
-    COUNTED, END_ISOLATION, ISOLATE, NODE_SCOPE, NOT_COUNTED, UNSEEN, lease_in, of_lease,
-    of_timestamp, taken_lease_in, worker_in,
+    COUNTED, END_ISOLATION, ISOLATE, LookupLeg, NODE_SCOPE, NOT_COUNTED, UNSEEN, lease_in,
+    of_lease, of_timestamp, taken_lease_in, worker_in,
 };
 use crate::health::DISK_HANGS;
-use crate::stalls::DiskWait;
 use crate::topic::{Core, Topic};
 
 /// Maximum number of messages in a pull. Limits the time that the topic's lock is held.
@@ -68,8 +69,9 @@ impl Answer {
 pub(super) struct Subscription {
     pub(super) topic: Arc<Topic>,
     pub(super) channel: ChannelName,
-    /// Set while this node is the topic's home. If its disk hangs, it hears of no next home.
-    pub(super) at_home: Option<DiskWait>,
+    pub(super) other_nodes: OtherNodes,
+    /// For the leg of a lookup consumer at another node: its place among such legs.
+    _place: Option<OwnedSemaphorePermit>,
 }
 
 impl Session {
@@ -96,6 +98,12 @@ impl Session {
             return Err(ClientError::sub_failed(DISK_HANGS));
         }
         Box::pin(registry.wait_for_settings()).await;
+        let lookup_leg = LookupLeg::read(self.decoder.words());
+        if let Some((leg, consumers)) = lookup_leg.zip(self.port.lookup_consumers.clone()) {
+            Box::pin(self.subscribe_lookup_leg(&consumers, leg, topic, channel)).await?;
+            self.subscribed();
+            return Ok(());
+        }
         let mut result = Err(SubscribeError::Exiting);
         for _ in 0..SUBSCRIBE_ATTEMPTS_MAX {
             let found = registry.topic(&topic).await.map_err(ClientError::sub_failed)?;
@@ -109,9 +117,8 @@ impl Session {
                 Err(SubscribeError::Exiting) => tokio::task::yield_now().await,
                 Err(SubscribeError::TooManyConsumers(_)) => break,
                 Ok(()) => {
-                    self.client.set_subscription(topic, channel.clone());
-                    self.subscription = Some(Subscription { topic: found, channel, at_home: None });
-                    Box::pin(self.subscribe_at_home()).await?;
+                    self.keep_subscription(found, channel, None);
+                    Box::pin(self.subscribe_at_other_nodes()).await?;
                     self.subscribed();
                     return Ok(());
                 }
@@ -123,6 +130,17 @@ impl Session {
             }
             Err(SubscribeError::Exiting) | Ok(()) => ClientError::sub_failed("exiting"),
         })
+    }
+
+    pub(super) fn keep_subscription(
+        &mut self,
+        topic: Arc<Topic>,
+        channel: ChannelName,
+        place: Option<OwnedSemaphorePermit>,
+    ) {
+        self.client.set_subscription(topic.name().clone(), channel.clone());
+        let other_nodes = OtherNodes::default();
+        self.subscription = Some(Subscription { topic, channel, other_nodes, _place: place });
     }
 
     fn subscribed(&mut self) {
@@ -236,15 +254,7 @@ impl Session {
     /// Applies the queued answers, then pulls as many messages as the client may have.
     pub(crate) fn deliver(&mut self) -> io::Result<()> {
         self.pulled = Pulled::default();
-        if let Some(legs) = &mut self.legs {
-            legs.answer(&mut self.answers, &mut self.output);
-        }
-        self.follow_home();
-        if let Some(legs) = &mut self.legs {
-            self.pulled.has_more = legs.turn(&mut self.output);
-            self.end_closed_leg();
-        }
-        self.limit_own_ready();
+        self.deliver_from_legs();
         let Some(subscription) = &self.subscription else {
             return Ok(());
         };
@@ -266,10 +276,10 @@ impl Session {
                     }
                 }
                 if self.legs.is_some() {
-                    let before =
-                        std::mem::replace(&mut self.own_leases, core.leases_of(channel, id));
-                    // The next turn gives their credits to the leg.
-                    self.pulled.has_more |= self.own_leases != before;
+                    let unanswered = core.unanswered_by(channel, id);
+                    // The next turn gives the other credits to the legs.
+                    self.pulled.has_more |= self.own_unanswered != unanswered;
+                    self.own_unanswered = unanswered;
                 }
                 let pull = Pull { channel, consumer: id, limits, reads: &mut self.disk_reads };
                 let pulled = core.pull_with(pull, now, wakes, &mut |message| {

@@ -72,6 +72,11 @@ impl Nodes {
         self.nodes.retain(|_, node| node.is_wanted() || matches!(node.state, NodeState::Busy(_)));
     }
 
+    /// Whether the user or a lookup names a node.
+    pub fn is_wanted(&self, name: &str) -> bool {
+        self.nodes.get(name).is_some_and(Node::is_wanted)
+    }
+
     /// Takes the nodes to connect to now. Report the end of each to [`ended`](Self::ended).
     pub fn take_due(&mut self, now: Moment) -> Vec<String> {
         let is_due = |node: &Node| matches!(node.state, NodeState::Idle(at) if at <= now);
