@@ -173,8 +173,12 @@ impl Kind {
                 "Start a consumer. If nobody needs the messages, run `grapevine empty QUEUE`."
             }
             Self::NotAsking => {
-                "Check whether the consumers are backing off after failures, and whether their \
-                 max_in_flight is lower than the number of nodes."
+                "Check whether the consumers are backing off after failures. Otherwise raise their \
+                 max_in_flight to the number of nodes."
+            }
+            Self::AwaitsPoll => {
+                "Consumers with a lookup address find it at their next poll. To shorten such \
+                 waits, lower their lookupd_poll_interval."
             }
             Self::Stuck => {
                 "Find the cause in the consumers' logs. Long jobs need a longer msg_timeout."

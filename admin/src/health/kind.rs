@@ -97,6 +97,7 @@ kinds! {
     Restart "restart" Notice "restarting";
     Draining "draining" Notice "draining";
     UnevenHomes "uneven_homes" Notice "uneven homes";
+    AwaitsPoll "awaits_poll" Notice "waiting for a poll";
     Paused "paused" Notice "paused";
     Throttled "throttled" Notice "throttled";
     Rejections "rejections" Notice "rejected jobs";

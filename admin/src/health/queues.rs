@@ -65,6 +65,11 @@ impl Queue {
         kinds.into_iter().flatten()
     }
 
+    /// Whether a consumer gets its messages, directly or through a leg.
+    pub const fn has_consumers(&self) -> bool {
+        self.consumers + self.legs > 0
+    }
+
     fn why_late(&self) -> Option<Kind> {
         let is_far = self.time_to_empty().is_some_and(|time| time > TIME_TO_EMPTY_MAX);
         let is_stuck = self.standstill >= STANDSTILL_MIN && !self.working;
@@ -73,7 +78,7 @@ impl Queue {
             () if self.paused => Kind::Paused,
             () if self.lag < LAG_MIN => return None,
             () if self.channel.is_empty() => Kind::NoChannel,
-            () if self.consumers == 0 => Kind::NoConsumer,
+            () if !self.has_consumers() => Kind::NoConsumer,
             () if !self.blocking.is_empty() || self.failed_attempts > 0 => return None,
             // Jobs that hang may have taken all places of `max_in_flight`.
             () if self.throttled && !(is_stuck && self.in_flight > 0) => {
@@ -109,6 +114,7 @@ impl Queue {
         self.in_flight += other.in_flight;
         self.deferred += other.deferred;
         self.consumers += other.consumers;
+        self.legs += other.legs;
         self.oldest = self.oldest.max(other.oldest);
         self.standstill = self.standstill.max(other.standstill);
         self.rate_in += other.rate_in;
@@ -152,14 +158,16 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
     let consumers = Consumers::of(heard);
     for node in heard {
         for queue in node.report().into_iter().flat_map(|report| &report.queues) {
-            let is_excused = |kind| match kind {
+            let in_cluster = |kind| match kind {
                 // A consumer that is busy at another node may have no credit left for this one.
-                Kind::NotAsking => long_jobs.contains(&queue.name()),
+                Kind::NotAsking if long_jobs.contains(&queue.name()) => None,
                 // A stock nsqd is no member, and does not say how long its messages have waited.
-                Kind::NoConsumer => !node.id.is_empty() && consumers.are_about_to_find(queue),
-                _ => false,
+                Kind::NoConsumer if !node.id.is_empty() && consumers.are_about_to_find(queue) => {
+                    Some(Kind::AwaitsPoll)
+                }
+                _ => Some(kind),
             };
-            for kind in queue.troubles().filter(|kind| !is_excused(*kind)) {
+            for kind in queue.troubles().filter_map(in_cluster) {
                 let (sum, nodes) = found.entry((&queue.topic, &queue.channel, kind)).or_default();
                 sum.add(queue);
                 nodes.push(node.row.address.clone());
@@ -186,7 +194,7 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
         let sum = Queue { topic: topic.clone(), channel: channel.clone(), ..sum };
         nodes.sort_unstable();
         let mut text = format!("{}: {}", sum.name(), sentences(kind, &sum, &nodes, clock));
-        if kind == Kind::NoConsumer {
+        if matches!(kind, Kind::NoConsumer | Kind::AwaitsPoll) {
             text += &consumers.elsewhere(&sum.name()).unwrap_or_default();
         }
         let messages = sum.waiting + sum.dead;
@@ -292,6 +300,7 @@ fn sentences(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String
         }
         Kind::Blocked => blocked(sum, &on),
         Kind::NoConsumer => format!("{waiting}, where no consumer is connected."),
+        Kind::AwaitsPoll => format!("{waiting}, which no consumer has found yet."),
         Kind::NoChannel => format!("{waiting}, where the topic has no channel yet."),
         Kind::NotAsking => format!("{waiting}, where no consumer is ready for messages (RDY 0)."),
         Kind::Stuck => {

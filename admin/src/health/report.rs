@@ -262,6 +262,9 @@ pub struct Queue {
     /// Subscribed connections.
     #[serde(skip_serializing_if = "is_default")]
     pub consumers: u64,
+    /// Legs of lookup consumers, which count only where they are connected.
+    #[serde(skip_serializing_if = "is_default")]
+    pub legs: u64,
     /// Age of the first waiting message, in seconds.
     #[serde(skip_serializing_if = "is_default")]
     pub oldest: u64,

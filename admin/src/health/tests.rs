@@ -132,7 +132,10 @@ fn consumers_at_other_nodes_do_not_hide_a_node_without_any() {
 fn a_channel_with_consumers_waits_for_their_next_poll_and_is_never_to_be_deleted() {
     let consumed = node("a", Report { consumed: vec!["t/c".to_owned()], ..Report::default() });
     let deserted = |lag| with("b", Queue { consumers: 0, lag, ..late() });
-    assert!(health(&[consumed.clone(), deserted(70)]).is_well);
+    let waits = health(&[consumed.clone(), deserted(70)]);
+    assert!(waits.is_well && waits.troubles[0].advice.contains("lookupd_poll_interval"));
+    let served = with("b", Queue { consumers: 0, legs: 1, lag: 100, ..late() });
+    assert!(health(&[consumed.clone(), served]).troubles.is_empty());
 
     let without_channel = with("b", Queue { channel: String::new(), consumers: 0, ..late() });
     for heard in [
