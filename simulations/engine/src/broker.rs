@@ -42,6 +42,7 @@ pub(crate) mod gateways;
 pub(crate) mod homes;
 pub(crate) mod jobs;
 pub(crate) mod ledger;
+pub(crate) mod lookup_consumers;
 pub(crate) mod named;
 pub(crate) mod names;
 pub(crate) mod observer;
@@ -87,6 +88,7 @@ use gateways::Gateways;
 use homes::HomeLedger;
 use jobs::JobLedger;
 use ledger::Ledger;
+use lookup_consumers::LookupConsumers;
 use named::NamedTopics;
 use observer::Observer;
 pub(crate) use place::{LocalTopic, Subscription};
@@ -220,6 +222,7 @@ pub(crate) struct Brokers {
     pub(crate) hosts: Vec<Host>,
     pub(crate) clients: Clients,
     pub(crate) gateways: Gateways,
+    pub(crate) lookup_consumers: LookupConsumers,
     pub(crate) ledger: Ledger,
     pub(crate) jobs: JobLedger,
     pub(crate) promises: Promises,
@@ -287,6 +290,7 @@ impl Brokers {
             hosts: (0..plan.nodes).map(|index| Host::new(plan, &broker, index, rng)).collect(),
             clients: clients(topics, plan.nodes, &broker, rng),
             gateways: Gateways::default(),
+            lookup_consumers: LookupConsumers::default(),
             ledger: Ledger::new(rules.max_attempts),
             jobs: JobLedger::default(),
             promises: Promises::default(),

@@ -32,6 +32,9 @@ pub(crate) struct Counters {
     /// Messages that a new channel has got, although their node had stored them without it.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) caught_up: u64,
+    /// Messages that lookup consumers have got through legs.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) through_legs: u64,
     pub(crate) connections: u64,
 }
 

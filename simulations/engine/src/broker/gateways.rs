@@ -1,5 +1,7 @@
 //! Consumers at gateways: each has a session with one node, and that has a leg to each node of the
 //! topic. The shipped [`InFlightTable`](grapevine_gateway::InFlightTable) decides for a session.
+//!
+//! A connection of a lookup consumer has a session too, for as long as it has legs.
 
 mod leg;
 mod member_watch;
@@ -13,11 +15,23 @@ pub(crate) use self::member_watch::{MemberProcess, MemberWatch};
 pub(crate) use self::pipe::Pipe;
 pub(crate) use self::session::Session;
 
+/// A consumer, and the node that it is connected to.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct SessionKey {
+    pub(crate) consumer: u32,
+    pub(crate) gateway: usize,
+}
+
+impl SessionKey {
+    pub(crate) const fn new(consumer: u32, gateway: usize) -> Self {
+        Self { consumer, gateway }
+    }
+}
+
 /// The sessions and legs of all gateways.
 #[derive(Debug, Default)]
 pub(crate) struct Gateways {
-    /// By consumer.
-    sessions: BTreeMap<u32, Session>,
+    sessions: BTreeMap<SessionKey, Session>,
     /// A leg stays here until both of its ends know that it is over.
     legs: BTreeMap<u32, Leg>,
     /// The gateway that each consumer has used last.
@@ -56,27 +70,36 @@ impl Gateways {
         self.last_used.get(&consumer).copied().unwrap_or(consumer as usize % nodes)
     }
 
-    pub(crate) fn add_session(&mut self, consumer: u32, session: Session) {
-        self.last_used.insert(consumer, session.gateway());
-        self.sessions.insert(consumer, session);
+    pub(crate) fn add_session(&mut self, key: SessionKey, session: Session) {
+        self.last_used.insert(key.consumer, key.gateway);
+        self.sessions.insert(key, session);
     }
 
-    pub(crate) fn session(&mut self, consumer: u32) -> Option<&mut Session> {
-        self.sessions.get_mut(&consumer)
+    pub(crate) fn session(&mut self, key: SessionKey) -> Option<&mut Session> {
+        self.sessions.get_mut(&key)
     }
 
-    pub(crate) fn sessions(&self) -> impl Iterator<Item = (u32, &Session)> {
-        self.sessions.iter().map(|(&consumer, session)| (consumer, session))
+    /// The session of a consumer that uses gateways.
+    pub(crate) fn key_of(&self, consumer: u32) -> Option<SessionKey> {
+        let key = SessionKey::new(consumer, *self.last_used.get(&consumer)?);
+        self.sessions.contains_key(&key).then_some(key)
     }
 
-    /// The consumers that are connected to a gateway.
-    pub(crate) fn consumers_at(&self, gateway: usize) -> Vec<u32> {
-        let sessions = self.sessions().filter(|(_, session)| session.gateway() == gateway);
-        sessions.map(|(consumer, _)| consumer).collect()
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = (SessionKey, &Session)> {
+        self.sessions.iter().map(|(&key, session)| (key, session))
     }
 
-    pub(crate) fn remove_session(&mut self, consumer: u32) -> Option<Session> {
-        self.sessions.remove(&consumer)
+    /// The sessions at a gateway.
+    pub(crate) fn sessions_at(&self, gateway: usize) -> Vec<SessionKey> {
+        self.sessions.keys().copied().filter(|key| key.gateway == gateway).collect()
+    }
+
+    pub(crate) fn remove_session(&mut self, key: SessionKey) -> Option<Session> {
+        self.sessions.remove(&key)
+    }
+
+    pub(crate) fn has_legs(&self) -> bool {
+        !self.legs.is_empty()
     }
 
     pub(crate) fn add_leg(&mut self, number: u32, leg: Leg) {

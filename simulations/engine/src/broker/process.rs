@@ -217,6 +217,11 @@ impl Process {
         self.topics.keys().copied().collect()
     }
 
+    /// The policies in force.
+    pub(crate) fn policies(&self) -> &grapevine_broker::Policies {
+        &self.options.policies
+    }
+
     /// Whether a new topic can be created: the cluster answered, or the grace is over.
     pub(crate) const fn may_create(&self) -> bool {
         self.is_synced || self.is_grace_over

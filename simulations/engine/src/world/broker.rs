@@ -12,6 +12,7 @@ use self::messages::Messages;
 use super::queue::{Event, Task};
 use super::{World, nanos};
 
+use crate::broker::gateways::SessionKey;
 use crate::broker::ledger::Deferral;
 use crate::broker::process::WaitingRequest;
 use crate::broker::{Brokers, LocalTopic, NameChange, PUBLISH, names};
@@ -34,6 +35,8 @@ mod jobs;
 mod keyed_publishers;
 mod leases;
 mod legs;
+mod lookup_consumers;
+mod lookup_rules;
 mod lost_members;
 mod messages;
 mod missed_channels;
@@ -177,15 +180,17 @@ impl World<'_> {
             BrokerEvent::GatewayTick { number } => self.gateway_tick(b, number)?,
             BrokerEvent::Commands { leg } => self.commands_arrive(b, leg)?,
             BrokerEvent::Frames { leg } => self.frames_arrive(b, leg),
-            BrokerEvent::SessionDue { consumer } => self.settle_if_running(b, consumer, Vec::new()),
+            BrokerEvent::SessionDue { consumer } => {
+                self.settle_if_running(b, SessionKey::new(consumer, index), Vec::new())
+            }
             BrokerEvent::JobDone { consumer, session, id, answer } => {
-                self.job_done(b, consumer, session, id, answer)
+                self.job_done(b, SessionKey::new(consumer, index), session, id, answer)
             }
             BrokerEvent::CrashAtNode { conn, number } => {
                 self.crash_at_node(b, index, conn.into(), number)?
             }
             BrokerEvent::CrashAtGateway { consumer, session, number } => {
-                self.crash_at_gateway(b, consumer, session, number)?
+                self.crash_at_gateway(b, SessionKey::new(consumer, index), session, number)?
             }
             BrokerEvent::StoreAgain { attempt } => self.store_attempt(b, index, attempt)?,
             BrokerEvent::Round => self.broker_round(b, index)?,

@@ -6,8 +6,8 @@ use grapevine_broker::{Notifier, WorkerState};
 use grapevine_leases::WireLease;
 use grapevine_protocol::frame::Notification;
 
-use super::MemberProcess;
 use super::pipe::Pipe;
+use super::{MemberProcess, SessionKey};
 use crate::broker::Subscription;
 use crate::broker::process::{Answer, Delivered};
 
@@ -89,6 +89,10 @@ impl Leg {
 
     pub(crate) const fn gateway(&self) -> usize {
         self.gateway
+    }
+
+    pub(crate) const fn session(&self) -> SessionKey {
+        SessionKey::new(self.consumer, self.gateway)
     }
 
     /// Its subscription at the node.

@@ -12,7 +12,7 @@ use grapevine_leases::{Answer as LeaseAnswer, JobLease, Outcome};
 use grapevine_protocol::frame::{Message, Notification};
 use grapevine_protocol::{MessageId, Moment};
 
-use super::Frame;
+use super::{Frame, SessionKey};
 use crate::broker::Subscription;
 use crate::broker::process::{Answer, MSG_TIMEOUT_MAX};
 
@@ -36,15 +36,19 @@ struct OpenLeg {
 #[derive(Debug)]
 pub(crate) struct Session {
     number: u32,
-    gateway: usize,
+    /// For a lookup consumer: the number of its connection, which is subscribed itself too.
+    own_conn: Option<u64>,
     table: InFlightTable,
     departure: Departure,
     legs: BTreeMap<u32, OpenLeg>,
     /// For the ledgers: where each message with a lease came from, and its number, by id.
     origins: BTreeMap<(u64, Option<i64>), (Subscription, u64)>,
+    /// The leg that has last brought each id.
+    sources: BTreeMap<u64, u32>,
     /// The consumer's RDY.
     ready: u64,
     is_closing: bool,
+    is_stopping: bool,
     /// The earliest deadline for which an event is on the queue.
     armed: Moment,
     /// Since when the consumer has had credit and no message.
@@ -54,16 +58,18 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn new(number: u32, gateway: usize) -> Self {
+    pub(crate) fn new(number: u32) -> Self {
         Self {
             number,
-            gateway,
+            own_conn: None,
             table: InFlightTable::default(),
             departure: Departure::default(),
             legs: BTreeMap::new(),
             origins: BTreeMap::new(),
+            sources: BTreeMap::new(),
             ready: 0,
             is_closing: false,
+            is_stopping: false,
             armed: Moment::MAX,
             idle_since: None,
             free_since: None,
@@ -74,8 +80,41 @@ impl Session {
         self.number
     }
 
-    pub(crate) const fn gateway(&self) -> usize {
-        self.gateway
+    /// The same for a lookup consumer with this connection.
+    pub(crate) fn beside(self, conn: u64) -> Self {
+        Self { own_conn: Some(conn), ..self }
+    }
+
+    pub(crate) const fn own_conn(&self) -> Option<u64> {
+        self.own_conn
+    }
+
+    /// The number by which the ledgers know the consumer's connection.
+    pub(crate) fn conn(&self) -> u64 {
+        self.own_conn.unwrap_or(self.number.into())
+    }
+
+    /// Whether a leg brings the messages of the consumer's own node.
+    pub(crate) fn has_own_leg(&self, key: SessionKey) -> bool {
+        !self.is_closing && self.has_leg_to(key.gateway)
+    }
+
+    /// The number of jobs from the legs that take credits of the consumer.
+    pub(crate) fn running(&self) -> u64 {
+        let keeps_lost = self.own_conn.is_some() && !self.is_stopping;
+        if keeps_lost || self.table.has_any_of(None) { self.table.delivered() as u64 } else { 0 }
+    }
+
+    /// The leg that has brought a message.
+    pub(crate) fn source_of(&self, id: u64) -> Option<u32> {
+        self.sources.get(&id).copied()
+    }
+
+    /// Leaves credits only to the legs of a lookup consumer whose nodes are `listed`.
+    pub(crate) fn want_only(&mut self, listed: &[usize]) {
+        for (&number, leg) in self.legs.iter().filter(|_| self.own_conn.is_some()) {
+            self.table.set_wanted(number.into(), listed.contains(&leg.node));
+        }
     }
 
     pub(crate) const fn is_closing(&self) -> bool {
@@ -134,6 +173,7 @@ impl Session {
         match frame {
             Frame::Message(sent) => {
                 open.active_at = now;
+                self.sources.insert(sent.id, leg);
                 let message = Message {
                     timestamp: sent.number.cast_signed(),
                     attempts: sent.attempts,
@@ -214,7 +254,8 @@ impl Session {
 
     /// Its state if its connection ends now. A session that the gateway closes is no crash.
     pub(crate) fn last_worker_state(&self) -> WorkerState {
-        if self.is_closing {
+        // A lookup consumer may crash while it answers the last jobs of its legs.
+        if self.is_closing && (self.own_conn.is_none() || self.is_stopping || self.running() == 0) {
             WorkerState::Dismissed
         } else if self.table.has_one_message() {
             WorkerState::LostWithOne
@@ -234,6 +275,7 @@ impl Session {
     }
 
     pub(crate) fn begin_stop(&mut self, end_of_new_jobs: Moment) {
+        self.is_stopping = true;
         self.departure.begin_stop(&self.table, end_of_new_jobs);
     }
 
@@ -258,9 +300,9 @@ impl Session {
 
     /// Whether the session is closing, and the consumer has answered all that the nodes have sent.
     pub(crate) fn is_over(&self) -> bool {
-        self.is_closing
-            && self.legs.values().all(|leg| leg.is_closed)
-            && !self.table.has_any_of(None)
+        let has_all = self.legs.values().all(|leg| leg.is_closed)
+            || self.own_conn.is_some() && !self.is_stopping;
+        self.is_closing && has_all && self.running() == 0
     }
 
     /// Handles timeouts, delivers waiting messages, and moves credits.

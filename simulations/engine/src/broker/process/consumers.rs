@@ -208,6 +208,12 @@ impl Process {
         self.with(to.topic, |core, _| core.leave_lease_to_gateway(&name, ConsumerId(to.conn), id));
     }
 
+    /// The number of messages that use up the RDY of a connection.
+    pub(crate) fn unanswered_by(&self, to: Subscription) -> u64 {
+        let name = names::channel(to.channel);
+        self.topic(to.topic).map_or(0, |it| it.lock().unanswered_by(&name, ConsumerId(to.conn)))
+    }
+
     /// Takes a RDY.
     pub(crate) fn set_ready(&mut self, to: Subscription, rdy: u64) {
         let name = names::channel(to.channel);

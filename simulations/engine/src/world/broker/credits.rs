@@ -20,9 +20,11 @@ const NOTIFICATIONS_PER_JOB_MAX: u64 = 5;
 const NOTIFICATIONS_AHEAD_MAX: u64 = 100;
 
 impl World<'_> {
-    /// Whether the run has bursts, and nothing but credits can have held a job up `since` then.
+    /// Whether the run has gateways and bursts, and only credits can have held a job up `since`
+    /// then.
     fn judges_credits(&self, b: &Brokers, since: u64) -> bool {
-        b.plan.jobs.burst > 0
+        b.plan.gateway
+            && b.plan.jobs.burst > 0
             && b.rules == Rules::default()
             && self.recovered_at() <= since
             && !b.plan.has_requests()
@@ -45,9 +47,10 @@ impl World<'_> {
         if since.is_none_or(|it| self.now - it <= nanos(WAIT_MAX) || !self.judges_credits(b, it)) {
             return Ok(());
         }
-        for (consumer, session) in b.gateways.sessions() {
+        for (key, session) in b.gateways.sessions() {
+            let consumer = key.consumer;
             let Consumer { topic, channel, .. } = b.clients.consumers[consumer as usize];
-            let free = session.free_time_at(to.node, self.broker_now(session.gateway()).mono);
+            let free = session.free_time_at(to.node, self.broker_now(key.gateway).mono);
             if (topic, channel) == (to.topic, to.channel) && free > WAIT_MAX {
                 let what = format!("message={number} consumer={consumer} free={free:?}");
                 return Err(violation("G2", "uses-credits", to.node, what));

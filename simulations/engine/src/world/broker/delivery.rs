@@ -6,6 +6,7 @@ use grapevine_gossip::Producer;
 
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Consumer, Link, Reply};
+use crate::broker::gateways::SessionKey;
 use crate::broker::ledger::Answered;
 use crate::broker::observer::Received;
 use crate::broker::process::{Answer, Delivered, Nearness, WaitingRequest};
@@ -159,6 +160,7 @@ impl World<'_> {
         consumer.links.insert(index, Link::Open(conn));
         if let Some(client) = &mut consumer.stock {
             client.ready.connected(index, self.now);
+            self.match_note(b, number, Subscription { node: index, topic, channel, conn });
             self.send_ready_counts(b, number);
         }
         self.pull_soon(b, index, conn);
@@ -188,16 +190,25 @@ impl World<'_> {
         if state.leg.is_some() {
             self.share_channel(b, LocalTopic { node: index, topic }, channel);
         }
+        Ok(self.subscribe_to_channel(b, index, state, rdy, nearness))
+    }
+
+    /// Subscribes to a channel that the node has.
+    pub(super) fn subscribe_to_channel(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        state: Conn,
+        rdy: u64,
+        nearness: Nearness,
+    ) -> Option<u64> {
         let seed = b.rng.draw(&[PULL, b.counters.connections]).unit(0).to_bits();
-        let process = b.hosts[index].process.as_mut();
-        let Some(conn) = process.and_then(|it| it.subscribe(topic, channel, rdy, seed, nearness))
-        else {
-            return Ok(None);
-        };
+        let process = b.hosts[index].process.as_mut()?;
+        let conn = process.subscribe(state.topic, state.channel, rdy, seed, nearness)?;
         b.counters.connections += 1;
         b.clients.conns.insert((index, conn), state);
         self.settle_broker(b, index);
-        Ok(Some(conn))
+        Some(conn)
     }
 
     fn refused(&mut self, b: &mut Brokers, number: u32, index: usize) {
@@ -233,7 +244,7 @@ impl World<'_> {
     pub(super) fn consumer_pulls(&mut self, b: &mut Brokers, index: usize, conn: u64) -> Result {
         let Some(state) = b.clients.conns.get_mut(&(index, conn)) else { return Ok(()) };
         state.is_pull_scheduled = false;
-        let Conn { topic, channel, leg, .. } = *state;
+        let Conn { consumer, topic, channel, leg, .. } = *state;
         let consumers_begin = b.named.as_ref().map_or(0, |named| named.consumers_begin(topic));
         if self.now < consumers_begin {
             state.is_pull_scheduled = true;
@@ -256,6 +267,7 @@ impl World<'_> {
         }
         for &message in &got {
             b.counters.delivered += 1;
+            b.lookup_consumers.waiting_since.remove(&(subscription.local_topic(), channel));
             self.record_broker(index, "deliver", message.number);
             b.counters.caught_up += u64::from(b.promises.delivered(message.number, channel));
             if b.named.is_none() {
@@ -271,6 +283,10 @@ impl World<'_> {
         }
         if let Some(leg) = leg {
             self.pass_to_gateway(b, leg, got, &pulled)?;
+        } else {
+            // The connection may have legs, which get the credits that it has freed.
+            self.settle_session(b, SessionKey::new(consumer, index), Vec::new());
+            self.send_ready_counts(b, consumer);
         }
         self.check_dropped(b, index, topic)?;
         self.settle_broker(b, index);
@@ -292,23 +308,36 @@ impl World<'_> {
 
     /// Gives a message to a consumer at a node's own port, and schedules its answers.
     fn begin_direct_job(&mut self, b: &mut Brokers, to: Subscription, message: Delivered) {
-        let Subscription { node, topic, channel, conn } = to;
+        let Subscription { node, conn, .. } = to;
         let Delivered { id, number, .. } = message;
         let incarnation = self.nodes[node].incarnation;
-        let gives_up = b.gives_up((node, conn), message);
-        b.counters.given_up += u64::from(gives_up);
-        if b.is_poison(number) && !gives_up {
+        if b.is_poison(number) && !b.gives_up((node, conn), message) {
             let crash = BrokerEvent::CrashAtNode { conn: conn as u32, number };
             self.broker_later(CRASH_AFTER, node, crash);
         }
-        self.note_crash_loop(b, to, message);
-        let answers = self.work_on(b, (node, conn), (topic, channel), message);
-        let work = answers.last().map_or(b.plan.msg_timeout, |(after, _)| *after);
-        self.note_message(b, to, work);
-        for (after, answer) in answers {
+        for (after, answer) in self.work_at_own_port(b, to, to, message) {
             let reply = Reply { node, incarnation, conn, id, number, answer };
             self.broker_after(after, BrokerEvent::Answer { reply });
         }
+    }
+
+    /// As [`work_on`](Self::work_on), for the connection with the subscription `own`. The message
+    /// is `from` that one, or from a leg.
+    pub(super) fn work_at_own_port(
+        &mut self,
+        b: &mut Brokers,
+        own: Subscription,
+        from: Subscription,
+        message: Delivered,
+    ) -> Vec<(Duration, Answer)> {
+        let worker = (own.node, own.conn);
+        b.counters.given_up += u64::from(b.gives_up(worker, message));
+        self.note_crash_loop(b, worker, from, message);
+        let answers = self.work_on(b, worker, (own.topic, own.channel), message);
+        let work = answers.last().map_or(b.plan.msg_timeout, |(after, _)| *after);
+        self.note_message(b, own, work);
+        self.note_lookup_job(b, own, message, &answers);
+        answers
     }
 
     /// Lets a consumer receive a message. Returns its answers, if any, each with the time until it.

@@ -123,6 +123,8 @@ pub(in crate::world) enum StockEvent {
     ExtraPoll { consumer: u32 },
     /// A consumer may move its RDY to other nodes.
     Redistribute { consumer: u32 },
+    /// The nodes look whether their lookup consumers want other legs.
+    FollowNodes,
     /// All consumers become fast ones.
     BecomeFast,
 }
@@ -203,6 +205,7 @@ impl BrokerEvent {
             Self::Service(ServiceEvent::BeginTail { number }) => (119, number),
             Self::Service(ServiceEvent::EndTail { conn, .. }) => (120, conn),
             Self::MissedChannels => (121, 0),
+            Self::Stock(StockEvent::FollowNodes) => (122, 0),
         }
     }
 }

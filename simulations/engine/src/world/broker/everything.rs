@@ -125,11 +125,11 @@ impl World<'_> {
         else {
             return Ok(());
         };
-        for (consumer, session) in b.gateways.sessions() {
-            if session.idle_time(self.broker_now(session.gateway()).mono) > READY_WAIT_MAX {
-                let channel = b.clients.consumers[consumer as usize].channel;
+        for (key, session) in b.gateways.sessions() {
+            if session.idle_time(self.broker_now(key.gateway).mono) > READY_WAIT_MAX {
+                let channel = b.clients.consumers[key.consumer as usize].channel;
                 let deferred_id = |number| self.deferred_id(b, channel, number);
-                workers.has_no_ready_job(session.gateway(), channel, self.now, deferred_id)?;
+                workers.has_no_ready_job(key.gateway, channel, self.now, deferred_id)?;
             }
         }
         Ok(())

@@ -10,6 +10,7 @@ use grapevine_protocol::Moment;
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::Conn;
 use crate::broker::gateways::Frame;
+use crate::broker::gateways::SessionKey;
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::observer::Place;
 use crate::broker::process::{Answer, Nearness, NoLog, Process};
@@ -256,6 +257,9 @@ impl World<'_> {
             match state.leg {
                 Some(leg) => self.send_to_gateway(b, leg, Frame::End),
                 None => {
+                    let key = SessionKey::new(state.consumer, index);
+                    b.lookup_consumers.connections.remove(&key);
+                    self.end_session(b, key);
                     b.note_lost_workers(|it| it == (index, conn));
                     self.connection_ended(b, state.consumer, index);
                 }

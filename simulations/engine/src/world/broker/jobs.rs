@@ -5,6 +5,7 @@ use grapevine_replication::Leaving;
 
 use super::{Result, unreadable};
 use crate::broker::clients::Consumer;
+use crate::broker::gateways::SessionKey;
 use crate::broker::jobs::{
     Continuity, DIES_ALONE, RATE_SLACK, REJECTED, USES_LIMITS, WITHIN_LIMITS,
 };
@@ -126,7 +127,7 @@ impl World<'_> {
         let Some(&state) = b.clients.conns.get(&(index, conn)) else { return Ok(()) };
         let from = Subscription { node: index, topic: state.topic, channel: state.channel, conn };
         self.note_crash(b, state.consumer, number, &[from])?;
-        self.disconnect(b, index, |it| it.consumer == state.consumer);
+        self.disconnect(b, index, |it| it.consumer == state.consumer && it.leg.is_none());
         self.settle_broker(b, index);
         Ok(())
     }
@@ -135,17 +136,17 @@ impl World<'_> {
     pub(super) fn crash_at_gateway(
         &mut self,
         b: &mut Brokers,
-        consumer: u32,
+        key: SessionKey,
         session: u32,
         number: u64,
     ) -> Result {
-        let Some(session) = b.gateways.session(consumer).filter(|it| it.number() == session) else {
+        let Some(session) = b.gateways.session(key).filter(|it| it.number() == session) else {
             return Ok(());
         };
         let legs = session.legs().into_iter();
         let conns = Vec::from_iter(legs.filter_map(|leg| Some(b.gateways.leg(leg)?.to())));
-        self.note_crash(b, consumer, number, &conns)?;
-        self.end_session(b, consumer);
+        self.note_crash(b, key.consumer, number, &conns)?;
+        self.close_consumer(b, key);
         Ok(())
     }
 

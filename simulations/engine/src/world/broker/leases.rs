@@ -3,7 +3,7 @@
 use grapevine_executor::Executor;
 use grapevine_leases::{Outcome, Owner};
 
-use crate::broker::gateways::Frame;
+use crate::broker::gateways::{Frame, SessionKey};
 use crate::broker::process::Answer;
 use crate::broker::{Brokers, Subscription, names};
 use crate::world::World;
@@ -31,9 +31,9 @@ impl World<'_> {
         for lease in leases {
             let Some(leg) = b.gateways.leg(number) else { return };
             let message = leg.number_of(lease.id());
-            let consumer = leg.consumer();
+            let key = leg.session();
             b.jobs.forget(message, to.channel);
-            if let Some(session) = b.gateways.session(consumer) {
+            if let Some(session) = b.gateways.session(key) {
                 session.note_origin(&lease, to, message);
             }
             self.record_broker(to.node, "lease", message);
@@ -44,9 +44,9 @@ impl World<'_> {
     }
 
     /// Lets a gateway tell all nodes what has become of the leases of a consumer.
-    pub(super) fn report_leases(&mut self, b: &mut Brokers, consumer: u32) {
-        let Some(session) = b.gateways.session(consumer) else { return };
-        let gateway = session.gateway();
+    pub(super) fn report_leases(&mut self, b: &mut Brokers, key: SessionKey) {
+        let Some(session) = b.gateways.session(key) else { return };
+        let gateway = key.gateway;
         for (lease, (from, number)) in session.take_lease_reports() {
             let answer = match lease.outcome() {
                 None => Answer::Touch,

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use grapevine_broker::{Pulled, Topology, WorkerState};
-use grapevine_gateway::Step;
+use grapevine_gateway::{Step, leg_creates_channel};
 use grapevine_protocol::frame::Notification;
 
 use super::{BrokerEvent, Result};
 use crate::broker::clients::{Conn, Consumer, Reply};
-use crate::broker::gateways::{Command, Frame, Leg, Pipe};
+use crate::broker::gateways::{Command, Frame, Leg, Pipe, SessionKey};
 use crate::broker::process::{Answer, Delivered, Nearness};
-use crate::broker::{Brokers, Subscription};
+use crate::broker::{Brokers, LocalTopic, Subscription};
 use crate::network::RETRY_NS;
 use crate::oracle::violation;
 use crate::world::{STANDSTILL, World, nanos};
@@ -35,13 +35,8 @@ enum Passage {
 
 impl World<'_> {
     /// Lets a gateway subscribe at a node for a consumer, if it reaches the node.
-    pub(super) fn open_leg(
-        &mut self,
-        b: &mut Brokers,
-        consumer: u32,
-        gateway: usize,
-        node: usize,
-    ) -> Result {
+    pub(super) fn open_leg(&mut self, b: &mut Brokers, key: SessionKey, node: usize) -> Result {
+        let SessionKey { consumer, gateway } = key;
         let Consumer { topic, channel, .. } = b.clients.consumers[consumer as usize];
         let is_reached =
             node == gateway || self.network.connects(gateway, node) && self.takes_connections(node);
@@ -57,20 +52,54 @@ impl World<'_> {
         }
 
         let [own_zone, zone] = [gateway, node].map(|it| self.plan.topology_zone(it));
-        let topology = Topology::default().behind(Topology::new(&own_zone, ""));
+        let is_of_lookup = !b.plan.gateway;
+        let mut topology = Topology::default();
+        if !is_of_lookup {
+            topology = topology.behind(Topology::new(&own_zone, ""));
+        }
         let locality = Topology::new(&zone, "").locality_of_leg(topology);
         let nearness = Nearness { locality, is_at_own_gateway: node == gateway };
         let number = b.gateways.next_number();
         let state = Conn { consumer, topic, channel, is_pull_scheduled: false, leg: Some(number) };
-        let Some(conn) = self.open_connection(b, node, state, 0, nearness)? else { return Ok(()) };
+        let conn = match is_of_lookup {
+            true => self.subscribe_lookup_leg(b, key, node, state, nearness)?,
+            false => self.open_connection(b, node, state, 0, nearness)?,
+        };
+        let Some(conn) = conn else { return Ok(()) };
         let to = Subscription { node, topic, channel, conn };
         b.gateways.add_leg(number, Leg::new(consumer, gateway, to, processes));
         let now = self.broker_now(gateway).mono;
-        if let Some(session) = b.gateways.session(consumer) {
+        if let Some(session) = b.gateways.session(key) {
             session.add_leg(number, node, b.plan.msg_timeout, now);
         }
         // As at a real node, the first pull comes before the first RDY.
         self.consumer_pulls(b, node, conn)
+    }
+
+    /// Returns the number of the connection, unless the node lacks the channel.
+    fn subscribe_lookup_leg(
+        &mut self,
+        b: &mut Brokers,
+        key: SessionKey,
+        node: usize,
+        state: Conn,
+        nearness: Nearness,
+    ) -> Result<Option<u64>> {
+        self.may_have_leg(b, key)?;
+        let at = LocalTopic { node, topic: state.topic };
+        let has_channel = |b: &Brokers| {
+            let process = b.hosts[node].process.as_ref();
+            process.is_some_and(|it| it.channels(at.topic).contains(&state.channel))
+        };
+        let was_there = has_channel(b);
+        if leg_creates_channel(false, true) {
+            self.create_for_consumer(b, at, state.channel);
+        }
+        if !has_channel(b) {
+            return Ok(None);
+        }
+        self.has_created_nothing(at, state.channel, was_there)?;
+        Ok(self.subscribe_to_channel(b, node, state, 0, nearness))
     }
 
     fn delay_on_leg(&mut self, from: usize, to: usize) -> u64 {
@@ -184,7 +213,7 @@ impl World<'_> {
     pub(super) fn frames_arrive(&mut self, b: &mut Brokers, number: u32) {
         let Some(leg) = b.gateways.leg(number) else { return };
         let gateway = leg.gateway();
-        let consumer = leg.consumer();
+        let key = leg.session();
         let way = (leg.to().node, gateway);
         let is_returning = leg.is_returning();
         let again = BrokerEvent::Frames { leg: number };
@@ -207,21 +236,20 @@ impl World<'_> {
                 | Frame::Closed => {}
             }
             // A later session of the consumer does not know this leg, and ignores its frames.
-            if let Some(session) = b.gateways.session(consumer) {
+            if let Some(session) = b.gateways.session(key) {
                 session.receive(number, frame, now, &mut steps);
             }
         }
         if !frames.is_empty() {
-            self.report_leases(b, consumer);
-            self.settle_if_running(b, consumer, steps);
+            self.report_leases(b, key);
+            self.settle_if_running(b, key, steps);
         }
     }
 
     /// Settles a session, unless its gateway is paused. The next tick then does it.
-    pub(super) fn settle_if_running(&mut self, b: &mut Brokers, consumer: u32, steps: Vec<Step>) {
-        let gateway = b.gateways.session(consumer).map(|session| session.gateway());
-        if gateway.is_some_and(|gateway| self.nodes[gateway].is_up()) {
-            self.settle_session(b, consumer, steps);
+    pub(super) fn settle_if_running(&mut self, b: &mut Brokers, key: SessionKey, steps: Vec<Step>) {
+        if self.nodes[key.gateway].is_up() {
+            self.settle_session(b, key, steps);
         }
     }
 
@@ -248,7 +276,8 @@ impl World<'_> {
             // If that leg is still open, the message has timed out there.
             let timed_out =
                 before.filter(|(_, it)| b.clients.conns.contains_key(&(it.node, it.conn)));
-            let has_one_job = |consumer: u32| b.clients.consumers[consumer as usize].rdy == 1;
+            let has_one_job =
+                |consumer: u32| b.plan.gateway && b.clients.consumers[consumer as usize].rdy == 1;
             let Some(leg) = b.gateways.leg(number) else { return Ok(()) };
             let is_back = leg.last_unanswered() == Some(message.number) && has_one_job(consumer);
             leg.note_sent(message);
@@ -280,9 +309,10 @@ impl World<'_> {
         if !is_calm || b.replays.interrupts(message.number, to.channel) {
             return Ok(());
         }
-        for (other, session) in b.gateways.sessions().filter(|(other, _)| *other != hanging) {
+        for (key, session) in b.gateways.sessions().filter(|(key, _)| key.consumer != hanging) {
+            let other = key.consumer;
             let Consumer { topic, channel, .. } = b.clients.consumers[other as usize];
-            let idle = session.idle_time_at(to.node, self.broker_now(session.gateway()).mono);
+            let idle = session.idle_time_at(to.node, self.broker_now(key.gateway).mono);
             let is_idle = idle >= IDLE_TIME_MIN && !b.gateways.may_hang(other, to.node);
             if (topic, channel) == (to.topic, to.channel) && is_idle {
                 let what = format!(
@@ -305,10 +335,10 @@ impl World<'_> {
     fn break_leg(&mut self, b: &mut Brokers, number: u32) {
         let Some(leg) = b.gateways.remove_leg(number) else { return };
         self.close_at_node(b, number, leg.to().node);
-        if let Some(session) = b.gateways.session(leg.consumer()) {
+        if let Some(session) = b.gateways.session(leg.session()) {
             session.lose_leg(number);
         }
-        self.settle_if_running(b, leg.consumer(), Vec::new());
+        self.settle_if_running(b, leg.session(), Vec::new());
     }
 
     /// Ends the legs that a process has opened. If its machine has lost power, all that it has sent

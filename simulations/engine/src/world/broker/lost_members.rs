@@ -27,7 +27,7 @@ impl World<'_> {
                 lost_gateways.push((number, leg.to().node));
             }
             if has_lost(leg.gateway(), leg.node_process()) {
-                lost_nodes.push((number, leg.consumer()));
+                lost_nodes.push((number, leg.session()));
             }
         }
 
@@ -37,12 +37,12 @@ impl World<'_> {
                 self.close_at_node(b, leg, node);
             }
         }
-        for (leg, consumer) in lost_nodes {
-            let Some(session) = b.gateways.session(consumer) else { continue };
+        for (leg, key) in lost_nodes {
+            let Some(session) = b.gateways.session(key) else { continue };
             if session.legs().contains(&leg) {
                 session.lose_leg(leg);
                 self.send_command(b, leg, Command::End);
-                self.settle_if_running(b, consumer, Vec::new());
+                self.settle_if_running(b, key, Vec::new());
             }
         }
     }

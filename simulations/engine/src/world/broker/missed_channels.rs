@@ -156,11 +156,11 @@ impl World<'_> {
         }
         let now = self.broker_now(asked).mono;
         let cluster = self.nodes[asked].cluster.as_mut();
-        let Some(producer) = cluster.and_then(|it| it.node_for_unknown_topic(now, &name)) else {
+        let Some((_, record)) = cluster.and_then(|it| it.node_for_unknown_topic(now, &name)) else {
             return Ok(None);
         };
         self.may_name_node(b, asked, topic)?;
-        Ok(node_of(&producer))
+        Ok(node_of(&record.producer))
     }
 
     /// Begins or ends the hold of a node, and checks M9.

@@ -93,9 +93,11 @@ impl World<'_> {
     }
 
     /// Checks J6 for a delivery at a node's own port, and lets a consumer in a crash loop crash.
+    /// The message has come through the subscription `to`, which may be that of a leg.
     pub(super) fn note_crash_loop(
         &mut self,
         b: &mut Brokers,
+        worker: Worker,
         to: Subscription,
         message: Delivered,
     ) {
@@ -108,10 +110,10 @@ impl World<'_> {
             b.broken_rule.get_or_insert(violation);
         }
 
-        if !b.crashes((to.node, to.conn), message, self.now) {
+        if !b.crashes(worker, message, self.now) {
             return;
         }
-        let consumer = b.clients.conns[&(to.node, to.conn)].consumer;
+        let consumer = b.clients.conns[&worker].consumer;
         let Some(client) = &mut b.clients.consumers[consumer as usize].stock else { return };
         if client.fatal_messages.is_empty() {
             self.broker_after(CRASH_AFTER, BrokerEvent::Service(ServiceEvent::Crash { consumer }));
@@ -129,7 +131,7 @@ impl World<'_> {
             }
         }
         for node in 0..self.nodes.len() {
-            self.disconnect(b, node, |conn| conn.consumer == consumer);
+            self.disconnect(b, node, |conn| conn.consumer == consumer && conn.leg.is_none());
             self.settle_broker(b, node);
         }
         self.broker_after(RESTART_AFTER, BrokerEvent::Service(ServiceEvent::Restart { consumer }));

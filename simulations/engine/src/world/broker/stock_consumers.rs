@@ -11,6 +11,7 @@ use super::event::{ServiceEvent, StockEvent};
 use super::{BrokerEvent, Result};
 use crate::broker::clients::library::{ATTEMPTS_MAX, Library, REDISTRIBUTE_PERIOD, ReadyCounts};
 use crate::broker::clients::{Conn, Consumer, Link, StockClient};
+use crate::broker::gateways::SessionKey;
 use crate::broker::process::Delivered;
 use crate::broker::workers::Worker;
 use crate::broker::{Brokers, POLL, RDY_MAX, STOCK, Subscription};
@@ -51,6 +52,7 @@ impl World<'_> {
             };
             self.stock_after(at, StockEvent::Start { consumer });
         }
+        self.stock_after(Duration::ZERO, StockEvent::FollowNodes);
         if b.plan.has_services() {
             let first_tail = BrokerEvent::Service(ServiceEvent::BeginTail { number: 0 });
             self.broker_after(Duration::ZERO, first_tail);
@@ -70,6 +72,7 @@ impl World<'_> {
             StockEvent::Poll { consumer, number } => self.stock_poll(b, consumer, number),
             StockEvent::ExtraPoll { consumer } => self.ask_lookup(b, consumer),
             StockEvent::Redistribute { consumer } => self.redistribute(b, consumer),
+            StockEvent::FollowNodes => self.lookup_tick(b)?,
             StockEvent::BecomeFast => self.make_consumers_fast(b),
         }
         Ok(())
@@ -166,6 +169,7 @@ impl World<'_> {
             return;
         }
         self.note_lookup(b, asked, consumer);
+        self.send_notes(b, asked, consumer, &listed);
         for node in listed {
             if !b.clients.consumers[consumer as usize].links.contains_key(&node) {
                 self.dial(b, consumer, node, DIAL_TIME);
@@ -233,11 +237,11 @@ impl World<'_> {
     }
 
     /// Tells a consumer's library of a message, on which the consumer will work for this long.
-    pub(super) fn note_message(&mut self, b: &mut Brokers, to: Subscription, work: Duration) {
+    /// The caller sends the RDY commands that follow from that.
+    pub(super) fn note_message(&self, b: &mut Brokers, to: Subscription, work: Duration) {
         let Some(&Conn { consumer, .. }) = b.clients.conns.get(&(to.node, to.conn)) else { return };
         if let Some(client) = &mut b.clients.consumers[consumer as usize].stock {
             client.ready.received(to.node, self.now, self.now + nanos(work));
-            self.send_ready_counts(b, consumer);
         }
     }
 
@@ -252,6 +256,9 @@ impl World<'_> {
     fn send_ready(&mut self, b: &mut Brokers, consumer: u32, node: usize, rdy: u64) {
         let Consumer { topic, channel, ref links, .. } = b.clients.consumers[consumer as usize];
         let Some(&Link::Open(conn)) = links.get(&node) else { return };
+        if self.set_lookup_ready(b, SessionKey::new(consumer, node), rdy) {
+            return;
+        }
         if let Some(process) = &mut b.hosts[node].process {
             process.set_ready(Subscription { node, topic, channel, conn }, rdy);
         }
@@ -261,6 +268,9 @@ impl World<'_> {
     /// Lets all consumers poll within seconds from now on, and have RDY at each node.
     fn make_consumers_fast(&mut self, b: &mut Brokers) {
         b.clients.are_fast = true;
+        for connection in b.lookup_consumers.connections.values_mut() {
+            connection.consumer = None;
+        }
         for number in 0..b.clients.consumers.len() as u32 {
             let consumer = &mut b.clients.consumers[number as usize];
             consumer.stock = None;

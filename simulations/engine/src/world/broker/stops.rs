@@ -119,18 +119,18 @@ impl World<'_> {
         let Some(stop) = host.stop.filter(|it| it.is_closing_ports()) else { return false };
         let replicator = host.process.as_ref().and_then(|it| it.replicator());
         replicator.is_some_and(|it| self.broker_now(index).mono < stop.end_of_ports(&it))
-            && !b.gateways.consumers_at(index).is_empty()
+            && !b.gateways.sessions_at(index).is_empty()
     }
 
     /// The same after the handover. When the time is up, this closes their connections.
     fn await_workers(&mut self, b: &mut Brokers, index: usize, stop: &Stop) -> bool {
-        let consumers = b.gateways.consumers_at(index);
+        let consumers = b.gateways.sessions_at(index);
         if !stop.awaits_workers() || consumers.is_empty() {
             return false;
         }
         if self.broker_now(index).mono >= stop.end_of_workers() {
-            for consumer in consumers {
-                self.end_session(b, consumer);
+            for key in consumers {
+                self.close_consumer(b, key);
             }
         }
         true
