@@ -75,9 +75,9 @@ class Consumer:
 
 
 @contextmanager
-def consuming(program: Path, ledger: Ledger, queue: Queue, output: Path) -> Iterator[Consumer]:
+def consuming(program: Path, ledger: Ledger, queue: Queue, output: Path, *more_flags: str) -> Iterator[Consumer]:
     flags = [f"-lookup={FLEET_NAME}:{PORTS['lookup-http']}", f"-topic={queue[0]}", f"-channel={queue[1]}"]
-    with stock.running([program, *flags], output) as process:
+    with stock.running([program, *flags, *more_flags], output) as process:
         consumer = Consumer(ledger, queue, process, output)
         yield consumer
         # A kill would leave messages in flight, which would then count as duplicates.

@@ -21,6 +21,7 @@ var (
 	lookup  = flag.String("lookup", "", "the HTTP address for lookups")
 	topic   = flag.String("topic", "", "the topic to consume")
 	channel = flag.String("channel", "", "the channel to consume")
+	isStock = flag.Bool("stock", false, "poll as rarely as by default, with the max_in_flight of NSQ's tools")
 )
 
 func must(err error) {
@@ -40,9 +41,13 @@ func main() {
 	signal.Notify(signals, syscall.SIGTERM)
 
 	config := nsq.NewConfig()
-	config.MaxInFlight = maxInFlight
-	// A machine of this test may not live for the default of a minute.
-	config.LookupdPollInterval = 2 * time.Second
+	if *isStock {
+		config.MaxInFlight = 200
+	} else {
+		config.MaxInFlight = maxInFlight
+		// A machine of this test may not live for the default of a minute.
+		config.LookupdPollInterval = 2 * time.Second
+	}
 	consumer, err := nsq.NewConsumer(*topic, *channel, config)
 	must(err)
 	consumer.SetLoggerLevel(nsq.LogLevelWarning)
