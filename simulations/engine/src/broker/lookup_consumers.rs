@@ -22,8 +22,8 @@ pub(crate) struct LookupConnection {
     pub(crate) own_ready: u64,
     /// When its RDY or its topic's nodes last changed.
     pub(crate) changed_at: u64,
-    /// For each message that the client has got: until when it surely holds that.
-    pub(crate) held: Vec<u64>,
+    /// The number of each message that the client has got, and until when it surely holds that.
+    pub(crate) held: Vec<(u64, u64)>,
 }
 
 /// The lookup consumers of all nodes. Times are in ns of the run.

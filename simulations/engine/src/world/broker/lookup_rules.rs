@@ -135,11 +135,14 @@ impl World<'_> {
 
         let is_judged = self.judges_lookups(b, self.now.saturating_sub(nanos(timeout)));
         let Some(connection) = b.lookup_consumers.connections.get_mut(&key) else { return };
-        connection.held.retain(|until| *until > self.now);
+        // A replay takes messages back at any node, which frees their credits as it does without legs.
+        let is_taken_back = |number| b.replays.interrupts(number, own.channel);
+        connection.held.retain(|&(number, until)| until > self.now && !is_taken_back(number));
         let held = connection.held.len() as u64 + 1;
         // The late answer to an earlier attempt may end a later one at any time.
         if message.attempts == 1 {
-            connection.held.push(self.now + nanos(work.min(timeout.mul_f64(SURE_SHARE))));
+            let until = self.now + nanos(work.min(timeout.mul_f64(SURE_SHARE)));
+            connection.held.push((message.number, until));
         }
         if is_judged && held > connection.ready {
             let what = format!("consumer={} held={held} rdy={}", key.consumer, connection.ready);
