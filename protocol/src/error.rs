@@ -98,9 +98,14 @@ impl ClientError {
         Self::new(Code::AuthDisabled, "AUTH disabled")
     }
 
-    /// No auth server gave a usable answer, to `AUTH` or after the TTL of the last answer.
+    /// The client gets no permissions, at `AUTH` or after the TTL of the last ones.
     pub fn auth_failed() -> Self {
         Self::new(Code::AuthFailed, "AUTH failed")
+    }
+
+    /// The same if the secret may be right, for a client with `precise_errors`.
+    pub fn auth_unanswered() -> Self {
+        Self::new(Code::AuthFailed, "AUTH failed; no auth server has answered")
     }
 
     /// The answer to `AUTH` permits nothing.

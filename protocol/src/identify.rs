@@ -48,6 +48,8 @@ pub struct Identify {
     pub topology_zone: String,
     /// Asks for [`frame::READY`].
     pub rings: bool,
+    /// See [`ClientSettings::precise_errors`].
+    pub precise_errors: bool,
     /// From a gateway: the address of its client.
     pub origin: String,
 }
@@ -82,6 +84,7 @@ impl GoStruct for Identify {
             "topology_region" => set(&mut self.topology_region, map),
             "topology_zone" => set(&mut self.topology_zone, map),
             "rings" => set(&mut self.rings, map),
+            "precise_errors" => set(&mut self.precise_errors, map),
             "origin" => set(&mut self.origin, map),
             _ => skip(map),
         }
@@ -170,6 +173,9 @@ pub struct ClientSettings {
     pub topology_zone: String,
     /// Whether the client wants [`frame::READY`].
     pub rings: bool,
+    /// Whether a full queue fails only its own publishes and leaves the connection open, and
+    /// whether a failing auth server has an error of its own. nsqd does neither.
+    pub precise_errors: bool,
     /// The address of the client behind a gateway, as the gateway gives it. It decides nothing.
     pub origin: String,
 }
@@ -188,6 +194,7 @@ impl ClientSettings {
             msg_timeout: server.msg_timeout,
             sample_rate: 0,
             rings: false,
+            precise_errors: false,
             origin: String::new(),
             topology_region: String::new(),
             topology_zone: String::new(),
@@ -295,6 +302,7 @@ pub fn negotiate(
     next.topology_region.clone_from(&identify.topology_region);
     next.topology_zone.clone_from(&identify.topology_zone);
     next.origin.clone_from(&identify.origin);
+    next.precise_errors = identify.precise_errors;
     next.rings = identify.rings && identify.feature_negotiation;
 
     let negotiated = if identify.feature_negotiation {

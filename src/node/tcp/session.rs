@@ -74,8 +74,8 @@ pub(crate) struct Done {
 /// The state of one client's connection.
 pub(crate) struct Session {
     port: Port,
-    /// Whether a body was refused, which the client may still be sending.
-    has_refused_body: bool,
+    /// Whether the client may still be sending a refused body, or commands after a refused one.
+    has_refused_input: bool,
     client: Arc<Client>,
     settings: ClientSettings,
     decoder: Decoder,
@@ -133,7 +133,7 @@ impl Session {
         Self {
             access: Access::new(options, &client),
             port,
-            has_refused_body: false,
+            has_refused_input: false,
             command_at: 0,
             legs: None,
             ready: 0,
@@ -341,12 +341,13 @@ impl Session {
         debug!(client = %self.client.remote_address, %error, "command refused");
         frame::error(&mut self.output, error);
         self.has_responses = true;
-        self.has_refused_body = matches!(error.code, Code::BadMessage | Code::BadBody);
+        self.has_refused_input = matches!(error.code, Code::BadMessage | Code::BadBody)
+            || self.settings.precise_errors && error.is_fatal();
         error.is_fatal()
     }
 
-    pub(crate) const fn has_refused_body(&self) -> bool {
-        self.has_refused_body
+    pub(crate) const fn has_refused_input(&self) -> bool {
+        self.has_refused_input
     }
 
     fn respond(&mut self, data: &[u8]) {

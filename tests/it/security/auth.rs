@@ -120,6 +120,22 @@ fn an_auth_server_that_says_no_is_not_taken_for_a_broken_one() {
 }
 
 #[test]
+fn with_precise_errors_a_failing_auth_server_is_no_wrong_secret() {
+    let server = AuthServer::start(|asked| match asked.path.contains("secret=good") {
+        true => (503, String::new()),
+        false => (403, "{}".to_owned()),
+    });
+    let node = Nsqd::start(&[&asks(&server.address())]);
+    for (secret, cause) in [("good", "; no auth server has answered"), ("bad", "")] {
+        let mut client = node.client();
+        client.command("IDENTIFY", Some(br#"{"precise_errors":true}"#));
+        client.expect_ok();
+        client.command("AUTH", Some(secret.as_bytes()));
+        client.expect_fatal(&format!("E_AUTH_FAILED AUTH failed{cause}"));
+    }
+}
+
+#[test]
 fn an_auth_server_that_hangs_is_given_up_for_the_next() {
     let (_hold, held) = mpsc::channel::<()>();
     let held = Mutex::new(held);

@@ -37,6 +37,15 @@ pub(crate) struct Granted {
     generation: u64,
 }
 
+/// Why a client gets no permissions.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Denied {
+    /// The file lacks the secret, and there is no server or one has refused it.
+    UnknownSecret,
+    /// No server has judged the secret.
+    Unanswered,
+}
+
 /// Authenticates clients. A node that accepts all clients has none.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
@@ -74,14 +83,15 @@ impl Authenticator {
         granted.generation == self.generation() && granted.expires.is_none_or(|at| now < at)
     }
 
-    /// The client's permissions, which may be empty; `None` if it is not known.
-    pub(crate) async fn ask(&self, question: &Question, clock: &Clock) -> Option<Granted> {
+    /// The client's permissions, which may be empty.
+    pub(crate) async fn ask(&self, question: &Question, clock: &Clock) -> Result<Granted, Denied> {
         let generation = self.generation();
         if let Some(permissions) = self.in_file(question) {
-            return Some(Granted { permissions, expires: None, generation });
+            return Ok(Granted { permissions, expires: None, generation });
         }
-        let (permissions, ttl) = self.servers.as_ref()?.ask(question).await?;
-        Some(Granted { permissions, expires: Some(clock.moment() + ttl), generation })
+        let servers = self.servers.as_ref().ok_or(Denied::UnknownSecret)?;
+        let (permissions, ttl) = servers.ask(question).await?;
+        Ok(Granted { permissions, expires: Some(clock.moment() + ttl), generation })
     }
 
     /// Like [`ask`](Self::ask), for a client whose grant no longer [`holds`](Self::holds).
@@ -92,11 +102,11 @@ impl Authenticator {
         question: &Question,
         before: &Granted,
         clock: &Clock,
-    ) -> Option<Granted> {
+    ) -> Result<Granted, Denied> {
         let generation = self.generation();
         let is_good = before.expires.is_some_and(|at| clock.moment() < at);
         if is_good && self.in_file(question).is_none() {
-            return Some(Granted { generation, ..before.clone() });
+            return Ok(Granted { generation, ..before.clone() });
         }
         self.ask(question, clock).await
     }
@@ -107,13 +117,13 @@ impl Authenticator {
         question: &Question,
         before: &Granted,
         clock: &Clock,
-    ) -> Option<Granted> {
+    ) -> Result<Granted, Denied> {
         let Some(file) = &self.file else { return std::future::pending().await };
         file.changed(before.generation).await;
         let generation = self.generation();
         // As in nsqd, a subscription that an auth server has permitted outlasts the TTL.
         if before.expires.is_some() && self.in_file(question).is_none() {
-            return Some(Granted { generation, ..before.clone() });
+            return Ok(Granted { generation, ..before.clone() });
         }
         // Boxed: this is rare, and would be part of each consumer's task.
         Box::pin(self.ask(question, clock)).await

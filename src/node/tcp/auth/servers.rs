@@ -17,7 +17,7 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tracing::{debug, info, warn};
 
-use super::Question;
+use super::{Denied, Question};
 use crate::tcp::upgrade::Tls;
 
 /// Maximum number of queries at once; further ones wait. More would take file handles from clients
@@ -68,7 +68,11 @@ enum Failure {
 impl Failure {
     /// Whether the client caused the failure. Clients must not be able to fill the log.
     const fn is_about_client(&self) -> bool {
-        matches!(self, Self::Status(400..=499) | Self::LongSecret)
+        match self {
+            // The server is overloaded.
+            Self::Status(408 | 429) => false,
+            _ => matches!(self, Self::Status(400..=499) | Self::LongSecret),
+        }
     }
 }
 
@@ -95,22 +99,28 @@ impl AuthServers {
         })
     }
 
-    /// A server's permissions and their TTL; `None` if all servers failed.
+    /// A server's permissions and their TTL.
     ///
     /// Starts with a random server, then asks the others in turn. Source: `QueryAnyAuthd`,
     /// internal/auth/authorizations.go (nsq 3103474b).
-    pub(super) async fn ask(&self, question: &Question) -> Option<(Arc<Permissions>, Duration)> {
-        let _slot = self.queries.acquire().await.ok()?;
+    pub(super) async fn ask(
+        &self,
+        question: &Question,
+    ) -> Result<(Arc<Permissions>, Duration), Denied> {
+        let _slot = self.queries.acquire().await.map_err(|_| Denied::Unanswered)?;
         let first = rand::random_range(0..self.servers.len());
         let (late, early) = self.servers.split_at(first);
+        let mut denied = Denied::Unanswered;
         for server in early.iter().chain(late) {
             let asked = self.ask_one(server, question).await;
             server.note(asked.as_ref().err());
-            if let Ok(granted) = asked {
-                return Some(granted);
+            match asked {
+                Ok(granted) => return Ok(granted),
+                Err(failure) if failure.is_about_client() => denied = Denied::UnknownSecret,
+                Err(_) => {}
             }
         }
-        None
+        Err(denied)
     }
 
     async fn ask_one(

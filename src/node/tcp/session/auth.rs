@@ -10,7 +10,7 @@ use tracing::info;
 
 use super::Session;
 use super::access::{Access, Watchdog};
-use crate::tcp::auth::{Authenticator, Granted, Question};
+use crate::tcp::auth::{Authenticator, Denied, Granted, Question};
 use crate::tcp::connection::closed;
 
 /// Maximum number of topics with stored decisions. Above it, all decisions are dropped.
@@ -143,11 +143,9 @@ impl Session {
         self.access = Access::Subscribed(Watchdog::start(&self.client, async move {
             let error = loop {
                 match authenticator.after_reload(&question, &granted, &clock).await {
-                    Some(new) if new.permissions.allow(Verb::Sub, &topic, &channel) => {
-                        granted = new
-                    }
-                    Some(_) => break ClientError::unauthorized(Verb::Sub, &topic, &channel),
-                    None => break ClientError::auth_failed(),
+                    Ok(new) if new.permissions.allow(Verb::Sub, &topic, &channel) => granted = new,
+                    Ok(_) => break ClientError::unauthorized(Verb::Sub, &topic, &channel),
+                    Err(_) => break ClientError::auth_failed(),
                 }
             };
             info!(%client, %topic, %channel, "the changed auth file ends a subscription");
@@ -208,9 +206,14 @@ impl Session {
         let granted = tokio::select! {
             biased;
             granted = asking => granted,
-            () = closed(&self.client) => None,
+            () = closed(&self.client) => Err(Denied::Unanswered),
         };
-        granted.ok_or_else(ClientError::auth_failed)
+        // A gateway passes the error on, and its client may be one that needs the difference.
+        let is_precise = self.settings.precise_errors || !self.settings.origin.is_empty();
+        granted.map_err(|denied| match denied {
+            Denied::Unanswered if is_precise => ClientError::auth_unanswered(),
+            Denied::Unanswered | Denied::UnknownSecret => ClientError::auth_failed(),
+        })
     }
 
     fn question(&self, secret: Vec<u8>) -> Question {

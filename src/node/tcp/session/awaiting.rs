@@ -55,6 +55,14 @@ impl Awaiting {
         self.batches.push_back(AwaitingBatch { topic, verb, ack, output_at, since: None });
     }
 
+    /// Notes that so many `bytes` were inserted at this place of the output.
+    pub(super) fn make_room(&mut self, at: usize, bytes: usize) {
+        let at = self.written + at;
+        for batch in self.batches.iter_mut().rev().take_while(|batch| batch.output_at >= at) {
+            batch.output_at += bytes;
+        }
+    }
+
     pub(super) fn has(&self, topic: &Arc<Topic>) -> bool {
         self.batches.iter().any(|batch| Arc::ptr_eq(&batch.topic, topic))
     }

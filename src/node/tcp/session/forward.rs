@@ -121,7 +121,7 @@ impl Session {
         let Some(mut under_way) = self.under_way.take() else { return Ok(()) };
         let outcome = under_way.task.join_next().await.and_then(Result::ok);
         let outcome = outcome.unwrap_or_else(|| Outcome::failed(StoreError::NoAnswer));
-        if outcome.error.is_some() {
+        if outcome.error.as_ref().is_some_and(|error| !self.goes_on_after(error)) {
             self.destination = Destination::Undecided;
             self.batch.clear();
         }
@@ -160,7 +160,7 @@ impl Session {
         Ok((forwarder, Unanswered { topic, commands, lengths, last }, batches))
     }
 
-    /// Answers the commands of a request, up to the first one that has failed.
+    /// Answers the commands of a request, up to a failure that ends the connection.
     fn acknowledge(&mut self, request: &Unanswered, outcome: Outcome) -> Result<(), ClientError> {
         let Unanswered { topic, commands, lengths, last } = request;
         let first_failed = commands.get(outcome.batches).unwrap_or(last);
@@ -175,10 +175,9 @@ impl Session {
         if messages > 0 {
             self.client.count_published(topic.name(), messages as u64);
         }
-        match outcome.error {
-            None => Ok(()),
-            Some(error) => Err(self.refused(first_failed.verb, &error, first_failed.from)),
-        }
+        let Some(error) = outcome.error else { return Ok(()) };
+        self.refuse(Commands { count: first_failed.count - in_part, ..*first_failed }, &error)?;
+        commands.iter().skip(outcome.batches + 1).try_for_each(|later| self.refuse(*later, &error))
     }
 
     /// Waits for what this node has stored while it was still the home. If that were lost and later

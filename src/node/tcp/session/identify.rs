@@ -17,7 +17,11 @@ impl Session {
         // A gateway has no ready notification of its own.
         request.rings &= self.port.gateway.is_none();
         let layers = self.client.layers();
-        let offer = upgrade::offer(&layers, &self.port.options.server);
+        let mut offer = upgrade::offer(&layers, &self.port.options.server);
+        // A library would answer with its secret, on a connection that can do nothing without TLS.
+        if self.protocol.tls_missing && !(request.tls_v1 && offer.tls_v1) {
+            offer.to_mut().auth_required = false;
+        }
         let answer = negotiate(&request, &offer, &mut self.settings)?;
         self.upgrades = Upgrades::of(&answer, self.port.options.tls.as_ref());
         self.protocol.heartbeats_enabled = self.settings.heartbeat_interval.is_some();

@@ -4,8 +4,8 @@
 //! turn each topic gets one request, and all of these are under way at once. So a turn costs one
 //! round trip, however many topics it has, and each topic keeps its order.
 //!
-//! All `OK`s are alike, so only their number before the first failure matters. Later publishes of
-//! other topics may be stored without an answer then, as after any failed publish.
+//! After a failure that ends the connection, later publishes of other topics may be stored without
+//! an answer.
 
 use std::sync::Arc;
 
@@ -107,37 +107,47 @@ impl Session {
         Ok(())
     }
 
-    /// Stores the parked publishes at their homes, and answers them up to the first failure.
+    /// Stores the parked publishes at their homes, and answers them up to a failure that ends the
+    /// connection.
     pub(super) async fn send_parked(&mut self) -> Result<(), ClientError> {
         let Parked { requests, batches, .. } = std::mem::take(&mut self.parked);
         let topics = Vec::from_iter(requests.iter().map(|(topic, _)| Arc::clone(topic)));
         self.awaiting.begin_syncs(); // the syncs at this node need not wait for the homes
         let outcomes = self.forward_all(requests).await;
         self.has_responses = true;
-        let mut answered = 0;
-        let mut result = Ok(());
+        // The answers of the batches that were stored here go between those of the homes.
+        let earlier_output = self.output.split();
+        let mut copied = 0;
         for ParkedBatch { request, place, commands, messages, output_bytes } in batches {
+            self.output.extend_from_slice(&earlier_output[copied..output_bytes]);
+            copied = output_bytes;
+
             let outcome = &outcomes[request];
             let error = outcome.error.as_ref().filter(|_| place >= outcome.batches);
             // Only a batch of PUBs is stored in part, and there each message is a command.
-            let in_part = outcome.messages.min(commands.count - 1);
-            answered += if error.is_some() { in_part } else { commands.count };
-            let stored = if error.is_some() { in_part } else { messages };
+            let is_in_part = place == outcome.batches;
+            let in_part = if is_in_part { outcome.messages.min(commands.count - 1) } else { 0 };
+            let (acknowledged, stored) =
+                if error.is_some() { (in_part, in_part) } else { (commands.count, messages) };
             if stored > 0 {
                 self.client.count_published(topics[request].name(), stored as u64);
             }
-            if let Some(error) = error {
-                self.output.truncate(output_bytes);
-                self.destination = Destination::Undecided;
-                self.batch.clear();
-                result = Err(self.refused(commands.verb, error, commands.from));
-                break;
+
+            let answers_at = self.output.len();
+            for _ in 0..acknowledged {
+                frame::response(&mut self.output, frame::OK);
             }
+            if let Some(error) = error {
+                if !self.goes_on_after(error) {
+                    self.destination = Destination::Undecided;
+                    self.batch.clear();
+                }
+                self.refuse(Commands { count: commands.count - acknowledged, ..commands }, error)?;
+            }
+            self.awaiting.make_room(answers_at, self.output.len() - answers_at);
         }
-        for _ in 0..answered {
-            frame::response(&mut self.output, frame::OK);
-        }
-        result
+        self.output.extend_from_slice(&earlier_output[copied..]);
+        Ok(())
     }
 
     /// Sends all requests at once. Returns the outcome of each.

@@ -234,7 +234,10 @@ impl Session {
         // An ephemeral topic drops what does not fit, and still says OK.
         let refused = if name.is_ephemeral() { 0 } else { sent - self.batch.taken() };
         self.batch.clear();
-        let stored = stored.map_err(|it| self.refused(verb, &it, from))?;
+        let stored = match stored {
+            Ok(stored) => stored,
+            Err(error) => return self.refuse(pending.commands, &error),
+        };
         self.client.count_published(name, (sent - refused) as u64);
         if stored.must_wait(&pending.topic) {
             self.awaiting.push(Arc::clone(&pending.topic), verb, stored, self.output.len());
@@ -246,6 +249,28 @@ impl Session {
         if refused == 0 {
             return Ok(());
         }
-        Err(ClientError::publish_failed(verb, StoreError::full_queue(name)))
+        self.refuse(Commands { verb, count: refused, from }, &StoreError::full_queue(name))
+    }
+
+    /// Whether the connection takes further commands after publishes have failed with this error.
+    pub(super) const fn goes_on_after(&self, error: &StoreError) -> bool {
+        self.settings.precise_errors && matches!(error, StoreError::Publish(PublishError::Full(_)))
+    }
+
+    /// Answers each of these commands with the error, if the connection goes on after it.
+    pub(super) fn refuse(
+        &mut self,
+        commands: Commands,
+        error: &StoreError,
+    ) -> Result<(), ClientError> {
+        if !self.goes_on_after(error) {
+            return Err(self.refused(commands.verb, error, commands.from));
+        }
+        let error = ClientError::publish_failed(commands.verb, error.reason());
+        for _ in 0..commands.count {
+            frame::error(&mut self.output, &error);
+        }
+        self.has_responses = true;
+        Ok(())
     }
 }

@@ -237,6 +237,45 @@ fn nothing_passes_the_publish_that_a_full_queue_at_the_home_refuses() {
 }
 
 #[test]
+fn with_precise_errors_a_full_queue_fails_only_its_own_publishes() {
+    const ROUNDS: usize = 50;
+    let start = |policy: &str| Nsqd::start(&[policy, "-durability=fsync"]);
+    let mut homed = Homed::around("max_messages = 3", start);
+    homed.join(&["-durability=fsync"]);
+    let full = "E_PUB_FAILED PUB failed";
+    let mut number = 0;
+    let mut publish = |topic: &str| {
+        number += 1;
+        command(&format!("PUB {topic}"), Some(format!("{number:01000}").as_bytes()))
+    };
+    for _ in 0..3 {
+        let mut client = homed.node(0).client();
+        client.send(&publish("t"));
+        client.expect_ok();
+    }
+
+    // The second node forwards `t`, and stores the other topic itself.
+    for node in 0..2 {
+        let other = format!("other{node}");
+        let mut client = homed.node(node).client();
+        client.command("IDENTIFY", Some(br#"{"precise_errors":true}"#));
+        client.expect_ok();
+        let mixed = ["t", "t", &other].repeat(ROUNDS);
+        let topics = [mixed, ["t"].repeat(500), vec![&other]].concat();
+        client.send(&Vec::from_iter(topics.iter().flat_map(|topic| publish(topic))));
+        for topic in topics {
+            match client.frame() {
+                Frame::Error(text) => assert!(topic == "t" && text.starts_with(full), "{text}"),
+                answer => assert!(topic == other, "{answer:?}"),
+            }
+        }
+        let stats = homed.node(node).get(&format!("/stats?format=json&topic={other}")).json();
+        assert_eq!(stats["topics"][0]["message_count"], ROUNDS + 1);
+    }
+    assert_eq!(homed.depth(0), 3);
+}
+
+#[test]
 fn only_the_disk_of_the_home_counts_and_no_gateway_looks_for_another() {
     let ports = GatewayPorts::new();
     // With a small backlog the home could move before it hears that the follower is full.
