@@ -74,6 +74,11 @@ impl ClientFlags {
         tls::client(trusted, self.identity.clone(), Versions::Both)
     }
 
+    /// Whether TLS is used wherever a server offers it.
+    pub(super) fn prefers_tls(&self) -> bool {
+        self.tls.is_some() || self.secret().is_some()
+    }
+
     pub(super) fn secret(&self) -> Option<&str> {
         self.secret.secret()
     }
@@ -84,6 +89,8 @@ impl ClientFlags {
         let mut servers = Servers::new(connect_timeout, request_timeout);
         if let Some(tls) = &self.tls {
             servers = servers.with_tls(Arc::clone(tls)).requiring_tls(true);
+        } else if self.secret().is_some() {
+            servers = servers.preferring_tls_for_secrets();
         }
         match self.secret() {
             Some(secret) => servers.with_credentials(Credentials::new(secret.as_bytes())),
@@ -91,7 +98,7 @@ impl ClientFlags {
         }
     }
 
-    /// The options for connections over TCP, which ask for TLS if there is a CA or a certificate.
+    /// The options for connections over TCP, which need TLS if there is a CA.
     /// `texts` are the values of `flag`, such as `-consumer-opt`, and take precedence.
     ///
     /// # Errors
@@ -105,7 +112,6 @@ impl ClientFlags {
         };
         options.tls.authorities.clone_from(&self.authorities);
         options.tls.identity.clone_from(&self.identity);
-        options.tls.is_required_for_lookups = self.tls.is_some();
         for text in texts {
             options.set(text).map_err(|error| format!("--{flag}={text}: {error}"))?;
         }

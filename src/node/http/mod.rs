@@ -59,8 +59,7 @@ const FIRST_BYTE_WAIT_MAX: Duration = Duration::from_secs(5);
 enum Encryption {
     None,
     All(Arc<ServerTls>),
-    /// Those that begin with a handshake. The others get this API, which answers only lookups and
-    /// probes.
+    /// Those that begin with a handshake. The others get this API.
     Demanded(Arc<ServerTls>, Arc<Api>),
 }
 
@@ -132,7 +131,11 @@ pub(super) async fn serve_gateway(
         None => (api(false), Encryption::None),
         Some(tls) => {
             // A command is given `host:port`, and must learn that this port has TLS.
-            let plain = api(false).refusing_plain_http_at_tls_port(http_port, TLS_HEADER);
+            let plain = if backend.gateway.options().tls_required == TlsRequired::Yes {
+                api(false).refusing_plain_http_at_tls_port(http_port, TLS_HEADER)
+            } else {
+                api(false).offering_tls(http_port, TLS_HEADER)
+            };
             (api(true), Encryption::Demanded(tls, Arc::new(plain)))
         }
     };

@@ -36,7 +36,6 @@ fn lookups(
 ) -> Result<Vec<Lookup>, StartError> {
     let mut options = grapevine_client::Options {
         auth_secret: flags.secret.secret().unwrap_or_default().to_owned(),
-        // With this, only a lookup that asks for the secret gets it.
         tls_v1: true,
         tls: tls.peer_options(),
         ..lookup_options()

@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_config::{Address, GivenFlags, Options, TlsRequired};
+use grapevine_config::{Address, GivenFlags, Options};
 use grapevine_gossip::agent::{DEFAULT_PORT, ask_for_port};
 use grapevine_net::sockets;
 use grapevine_net::task::Tasks;
@@ -127,14 +127,13 @@ impl GatewayListeners {
         tasks: &mut Tasks<()>,
     ) {
         let tcp_port = self.tcp.as_ref().and_then(Listener::port).unwrap_or(0);
-        let is_tls = backend.gateway.options().tls_required == TlsRequired::Yes;
-        let tls = session.tls.clone().filter(|_| is_tls);
+        let tls = session.tls.clone();
         if let Some(listener) = self.tcp {
             backend.gateway.serve(listener, session, tasks);
             tasks.spawn(http::gateway::ready::watch_for_cut(backend.clone()));
         }
         if let Some(listener) = self.http {
-            info!(address = listener.address(), tls = is_tls, "gateway HTTP: listening");
+            info!(address = listener.address(), tls = tls.is_some(), "gateway HTTP: listening");
             let handles = backend.gateway.handles();
             let stop = stop.clone();
             tasks.spawn(http::serve_gateway(listener, backend, tcp_port, handles, tls, stop));

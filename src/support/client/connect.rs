@@ -33,6 +33,10 @@ const READY_MAX: usize = 2_500;
 #[derive(Clone, Debug)]
 pub struct Dialer {
     pub(crate) options: Arc<Options>,
+    /// Whether nodes are asked for TLS.
+    asks_for_tls: bool,
+    /// `None`: the settings are made when a node offers TLS, because the system's CAs take long to
+    /// read.
     tls: Option<Arc<ClientConfig>>,
     /// Whether a node without TLS is refused.
     requires_tls: bool,
@@ -119,13 +123,16 @@ impl Dialer {
     /// [`ClientError::Options`]
     pub(crate) fn new(options: Options) -> Result<Self, ClientError> {
         options.check()?;
-        let tls = options.tls_v1.then(|| options.tls_config()).transpose()?;
-        Ok(Self::with(options, tls))
+        let requires_tls = options.tls.authorities.is_some();
+        let tls = (options.tls_v1 || requires_tls).then(|| options.tls_config()).transpose()?;
+        let asks_for_tls = tls.is_some() || !options.auth_secret.is_empty();
+        Ok(Self { asks_for_tls, requires_tls, ..Self::with(options, tls) })
     }
 
     fn with(options: Options, tls: Option<Arc<ClientConfig>>) -> Self {
         Self {
             options: Arc::new(options),
+            asks_for_tls: tls.is_some(),
             tls,
             requires_tls: false,
             withholds_secret: false,
@@ -226,7 +233,7 @@ impl Dialer {
         if response.tls_v1 {
             wire = self.secure(wire).await?;
         } else if self.requires_tls {
-            let what = "the server offers no TLS, which -tls-required needs";
+            let what = "the server offers no TLS, which a CA file or -tls-required needs";
             return Err(ClientError::unexpected(wire.address(), what));
         } else if self.options.tls_v1 && response.auth_required {
             let what = "the server offers no TLS, so with the option tls_v1 it gets no secret";
@@ -274,7 +281,7 @@ impl Dialer {
             sample_rate: options.sample_rate,
             short_id: &options.client_id,
             snappy: options.snappy,
-            tls_v1: self.tls.is_some(),
+            tls_v1: self.asks_for_tls,
             user_agent: &options.user_agent,
             ready_notifications: self.asks_for_notifications,
             origin: on_behalf.map(|of| &*of.origin),
@@ -286,17 +293,16 @@ impl Dialer {
 
     async fn secure(&self, wire: Wire) -> Result<Wire, ClientError> {
         let address = Arc::clone(wire.address());
-        let Some(config) = &self.tls else {
-            return Err(ClientError::unexpected(
-                &address,
-                "the server requires TLS, which is not enabled in the client",
-            ));
-        };
+        if !self.asks_for_tls {
+            let what = "the server requires TLS, which is not enabled in the client";
+            return Err(ClientError::unexpected(&address, what));
+        }
+        let config = self.tls.clone().map_or_else(|| self.options.tls_config(), Ok)?;
         let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host)
             .map_err(|error| ClientError::unexpected(&address, error.to_string()))?;
-        let connector = TlsConnector::from(Arc::clone(config));
+        let connector = TlsConnector::from(config);
         let stream = connector.connect(name, wire.into_socket()).await;
         let stream = stream.map_err(|error| ClientError::io(&address, error))?;
         let mut wire = self.wire(&address, Box::new(stream));

@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_net::sockets::host_port;
-use grapevine_net::{
-    Answer, CONSUMER_AGENT, Credentials, HttpClient, HttpError, Limits, authorization,
-};
+use grapevine_net::{Answer, CONSUMER_AGENT, Credentials, HttpClient, HttpError, Limits};
 use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
 use grapevine_protocol::{TopicName, go_duration, read_go_json};
 use serde::Deserialize;
@@ -35,8 +33,6 @@ pub struct Lookup {
     http: HttpClient,
     /// For polls that wait for a change.
     long_polls: HttpClient,
-    /// The secret, if lookups get it without asking.
-    authorization: Option<String>,
 }
 
 /// The nodes of a topic.
@@ -77,7 +73,8 @@ impl Lookup {
         let secret = Some(options.auth_secret.as_bytes());
         let secret = secret.filter(|it| !it.is_empty() && options.skip_lookupd_authorization);
         // go-nsq sends the secret to every lookup. But most have no TLS, and need no secret.
-        let on_request = secret.filter(|_| options.tls_v1).map(Credentials::new);
+        let on_request = secret.map(Credentials::new);
+        let expects_tls = options.tls_v1 || options.tls.authorities.is_some();
         let client = |request_timeout| {
             let limits = Limits {
                 connect_timeout: options.lookupd_poll_timeout,
@@ -92,10 +89,11 @@ impl Lookup {
             if let Some(credentials) = &on_request {
                 http = http.with_credentials(credentials.clone());
             }
-            if options.tls_v1 && options.tls.is_required_for_lookups {
-                http = http.requiring_tls_for_secrets();
+            match (expects_tls, options.tls.is_required_for_lookups) {
+                (true, true) => http.requiring_tls_for_secrets(),
+                (true, false) => http,
+                (false, _) => http.preferring_tls_for_secrets(),
             }
-            http
         };
         Ok(Self {
             base: format!("{scheme}://{authority}"),
@@ -103,7 +101,6 @@ impl Lookup {
             query: if query.is_empty() { String::new() } else { format!("{query}&") },
             http: client(options.lookupd_poll_timeout),
             long_polls: client(options.lookupd_poll_timeout + options.lookupd_poll_interval),
-            authorization: secret.filter(|_| !options.tls_v1).map(authorization),
         })
     }
 
@@ -174,8 +171,7 @@ impl Lookup {
     }
 
     async fn ask(&self, http: &HttpClient, url: &str) -> Result<Answer, ClientError> {
-        let mut headers = vec![("user-agent", CONSUMER_AGENT)];
-        headers.extend(self.authorization.as_deref().map(|value| ("authorization", value)));
+        let headers = [("user-agent", CONSUMER_AGENT)];
         http.get(url, &headers).await.map_err(|error| no_answer(url.to_owned(), error))
     }
 }

@@ -315,6 +315,13 @@ impl Api {
         self
     }
 
+    /// The same if TLS is optional: only a request whose `tls_header` says `required` is refused.
+    #[must_use]
+    pub const fn offering_tls(mut self, own_port: u16, tls_header: &'static str) -> Self {
+        self.tls = Some(TlsRequirement::OfferedAtSamePort { port: own_port, header: tls_header });
+        self
+    }
+
     /// Redirects browsers from `/` to `path`. For programs, `/` stays unknown.
     #[must_use]
     pub const fn with_home(mut self, path: &'static str) -> Self {
@@ -349,14 +356,15 @@ impl Api {
         };
         let path = self.lost_for(&request, &path).map_or(path, str::to_owned);
         let prefix = forwarded_prefix(request.headers()).to_owned();
+        let tls = self.tls.filter(|tls| tls.concerns(request.headers()));
         let verdict = match self.find(request.method(), &path) {
             Verdict::Found(route) if self.needs_no_tls(route, request.headers()) => {
                 Verdict::Found(route)
             }
-            _ if self.tls.is_some() => Verdict::NotFound,
+            _ if tls.is_some() => Verdict::NotFound,
             found => found,
         };
-        let mut line = Line::of(&verdict, self.tls.is_some(), &request);
+        let mut line = Line::of(&verdict, tls.is_some(), &request);
         let (mut parts, mut body) = request.into_parts();
         let reads_body = matches!(verdict, Verdict::Found(route) if route.reads_body);
         let Dropped { mut keeps, has_parameters } = match verdict {
@@ -388,7 +396,7 @@ impl Api {
             Verdict::WrongMethod(methods) => {
                 ([(ALLOW, methods)], ApiError::METHOD_NOT_ALLOWED).into_response()
             }
-            Verdict::NotFound => match self.tls {
+            Verdict::NotFound => match tls {
                 Some(tls) => tls.refusal(&parts.headers),
                 None => self
                     .home_for(&parts.method, &path, &parts.headers)
@@ -409,8 +417,8 @@ impl Api {
     }
 
     /// Whether requests need TLS or a secret.
-    pub(crate) const fn is_guarded(&self) -> bool {
-        self.guard.is_some() || self.tls.is_some()
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.guard.is_some() || self.tls.is_some_and(TlsRequirement::is_general)
     }
 
     /// Whether a request is answered without TLS where that is required.

@@ -14,9 +14,22 @@ pub(crate) enum TlsRequirement {
     AtOtherPort(u16),
     /// At this very port. A client asks whether that is so with the `header`.
     AtSamePort { port: u16, header: &'static str },
+    /// The same, but only for a client whose `header` says `required`.
+    OfferedAtSamePort { port: u16, header: &'static str },
 }
 
 impl TlsRequirement {
+    /// Whether it holds for every client, and not only for those that ask for it.
+    pub(crate) const fn is_general(self) -> bool {
+        !matches!(self, Self::OfferedAtSamePort { .. })
+    }
+
+    /// Whether it holds for the client of a request.
+    pub(crate) fn concerns(self, headers: &HeaderMap) -> bool {
+        let Self::OfferedAtSamePort { header, .. } = self else { return true };
+        headers.get(header).is_some_and(|need| need == "required")
+    }
+
     /// Whether a request is answered all the same. Probes of load balancers tell no secrets, and
     /// stock clients cannot make lookups over TLS.
     pub(crate) fn exempts(self, is_probe: bool, is_lookup: bool, headers: &HeaderMap) -> bool {
@@ -25,6 +38,7 @@ impl TlsRequirement {
             Self::AtSamePort { header, .. } => {
                 (is_probe || is_lookup) && !headers.contains_key(header)
             }
+            Self::OfferedAtSamePort { .. } => false,
         }
     }
 
@@ -33,7 +47,9 @@ impl TlsRequirement {
         let port = match self {
             Self::AtOtherPort(port) => port,
             // A load balancer may have translated the port.
-            Self::AtSamePort { port, .. } => asked_port(headers).unwrap_or(port),
+            Self::AtSamePort { port, .. } | Self::OfferedAtSamePort { port, .. } => {
+                asked_port(headers).unwrap_or(port)
+            }
         };
         let text = format!(r#"{{"message": "TLS_REQUIRED", "https_port": {port}}}"#);
         v1_json_text(StatusCode::FORBIDDEN, text.into())

@@ -6,6 +6,7 @@
 //! - A request with a secret or a body waits until the server's scheme is known. If it is not
 //!   remembered, a probe without either finds it out.
 //! - [`Credentials`] go only to a server that has answered 401, and that [`Members`] accepts.
+//! - No secret follows a redirection.
 //!
 //! Each request has its own connection, unless connections are kept. Every wait and every length
 //! has a limit.
@@ -106,10 +107,12 @@ pub struct HttpClient {
 }
 
 /// Which requests a client sends only with TLS.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum TlsNeed {
     /// Those to a server that requires it.
     ByServer,
+    /// Also those with a secret or a body to a server that offers it.
+    WhereOffered,
     /// Also all with a secret or a body.
     Confidential,
     /// Also all others to a server that offers it.
@@ -192,6 +195,12 @@ impl HttpClient {
     pub fn requiring_tls(self, requires_tls: bool) -> Self {
         let tls_need = if requires_tls { TlsNeed::Everywhere } else { TlsNeed::ByServer };
         Self { tls_need, ..self }
+    }
+
+    /// Sends secrets and bodies with TLS to every server that offers it.
+    #[must_use]
+    pub fn preferring_tls_for_secrets(self) -> Self {
+        Self { tls_need: TlsNeed::WhereOffered, ..self }
     }
 
     /// Sends no secret or body without TLS. Other requests use it only where a server requires it,
@@ -280,37 +289,29 @@ impl HttpClient {
         answer.map_err(|_| HttpError::Timeout(timeout))?
     }
 
-    /// Sends the request, and follows redirections.
+    /// Sends the request, and follows redirections without its secret.
     async fn follow(&self, request: &Outgoing<'_>, uri: &Uri) -> Result<Answer, HttpError> {
-        let mut answer = self.authenticate(request, uri, uri).await?;
+        let mut answer = self.authenticate(request, uri).await?;
         let mut at = uri.clone();
         for _ in 0..REDIRECTIONS_MAX {
             let next = moved_to(&request.method, &at, &answer);
             let Some(next) = next.filter(|_| self.follows_redirections) else { break };
-            // Secrets and bodies go to no other host, and never from TLS into the clear.
+            // A body goes to no other host, and never from TLS into the clear.
             let is_safe = next.host() == uri.host()
                 && (next.scheme() == uri.scheme() || next.scheme() == Some(&Scheme::HTTPS));
-            if is_safe {
-                answer = self.authenticate(request, &with_user_of(uri, &next), uri).await?;
-            } else if request.body.is_empty() {
-                let bare = Outgoing { headers: Vec::new(), ..request.clone() };
-                answer = self.send(&bare, &next).await?;
-            } else {
+            if !is_safe && !request.body.is_empty() {
                 break;
             }
+            let mut moved = request.clone();
+            moved.headers.retain(|(name, _)| is_safe && AUTHORIZATION != *name);
+            answer = self.send(&moved, &next).await?;
             at = next;
         }
         Ok(answer)
     }
 
     /// Sends the request with the secret, if the server has asked for it before or does so now.
-    /// `asked`: the caller's URL, from which redirections have led to `uri`.
-    async fn authenticate(
-        &self,
-        request: &Outgoing<'_>,
-        uri: &Uri,
-        asked: &Uri,
-    ) -> Result<Answer, HttpError> {
+    async fn authenticate(&self, request: &Outgoing<'_>, uri: &Uri) -> Result<Answer, HttpError> {
         let Some(credentials) = &self.credentials else { return self.send(request, uri).await };
         if !self.servers.wants_secret(uri) {
             let answer = self.send(request, uri).await?;
@@ -319,7 +320,7 @@ impl HttpClient {
             }
         }
         if let Some(members) = &self.members
-            && !members.may_get_secret(authority(asked), Some(credentials)).await
+            && !members.may_get_secret(authority(uri), Some(credentials)).await
         {
             self.servers.set_wants_secret(uri, false);
             return Err(HttpError::SecretWithheld);
@@ -362,7 +363,7 @@ impl HttpClient {
         }
         let port = match known {
             Some(KnownScheme::Tls { port }) => port,
-            _ if is_confidential && self.tls_need != TlsNeed::ByServer => {
+            _ if is_confidential && self.tls_need >= TlsNeed::Confidential => {
                 return Err(HttpError::Unencrypted);
             }
             Some(KnownScheme::Plain) | None => {

@@ -132,6 +132,11 @@ impl Servers {
         Self { http: self.http.requiring_tls(requires_tls), ..self }
     }
 
+    /// See [`HttpClient::preferring_tls_for_secrets`].
+    pub fn preferring_tls_for_secrets(self) -> Self {
+        Self { http: self.http.preferring_tls_for_secrets(), ..self }
+    }
+
     /// Sends requests for `announced` to `local`.
     pub fn with_own(self, announced: String, local: String) -> Self {
         Self { own: Some(Arc::new((announced, local))), ..self }

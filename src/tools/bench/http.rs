@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use grapevine_net::{HttpPool, Limits, authorization};
+use grapevine_net::{HttpPool, Limits, TLS_HEADER, authorization};
 use grapevine_protocol::TopicName;
 use http::header::{AUTHORIZATION, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -53,24 +53,28 @@ impl Publisher {
         body: Bytes,
     ) -> Result<Self, Broken> {
         let count = usize::try_from(flags.http_connections).unwrap_or(usize::MAX);
-        let url = |origin: String| {
-            let url = format!("{origin}/pub?topic={topic}");
-            url.parse::<Uri>().map_err(|error| target.unfit(error.to_string()))
-        };
+        let uri = |url: String| url.parse::<Uri>().map_err(|error| target.unfit(error.to_string()));
         let mut request = Request::new(Bytes::new());
-        *request.method_mut() = Method::POST;
-        *request.uri_mut() = url(format!("http://{}", target.address))?;
+        *request.uri_mut() = uri(format!("http://{}/ping", target.address))?;
+        let need = if flags.client.prefers_tls() { "required" } else { "optional" };
+        request.headers_mut().insert(TLS_HEADER, HeaderValue::from_static(need));
         let connections = HttpPool::new(LIMITS, None, count);
         let mut publisher = Self { address: target.address.clone(), connections, request };
 
-        let mut answer = publisher.send().await?;
-        if let Some(port) = Refusal::of(&answer).https_port {
-            let host = publisher.request.uri().host().unwrap_or_default();
-            *publisher.request.uri_mut() = url(format!("https://{host}:{port}"))?;
+        let mut origin = format!("http://{}", target.address);
+        if let Some(port) = Refusal::of(&publisher.send().await?).https_port {
+            origin =
+                format!("https://{}:{port}", publisher.request.uri().host().unwrap_or_default());
             let tls = flags.client.tls_config().map_err(|why| target.unfit(why))?;
             publisher.connections = HttpPool::new(LIMITS, Some(tls), count);
-            answer = publisher.send().await?;
+        } else if target.options.tls.authorities.is_some() {
+            return Err(target.unfit("the server offers no TLS over HTTP, which a CA file needs"));
         }
+        publisher.request = Request::new(Bytes::new());
+        *publisher.request.method_mut() = Method::POST;
+        *publisher.request.uri_mut() = uri(format!("{origin}/pub?topic={topic}"))?;
+
+        let answer = publisher.send().await?;
         if answer.status() == StatusCode::UNAUTHORIZED
             && let Some(secret) = flags.client.secret()
             && let Ok(secret) = HeaderValue::try_from(authorization(secret.as_bytes()))

@@ -70,7 +70,7 @@ pub struct Options {
     pub heartbeat_interval: Option<Duration>,
     /// Percentage of the messages that are wanted. The others are lost. 0: all.
     pub sample_rate: u8,
-    /// Whether to ask for TLS. If the node has none, the connection is not encrypted.
+    /// Whether to ask for TLS, as a client with a secret or with CAs always does.
     pub tls_v1: bool,
     /// Settings for TLS.
     pub tls: TlsOptions,
@@ -90,14 +90,15 @@ pub struct Options {
     pub msg_timeout: Duration,
     /// Secret for nodes that require AUTH.
     pub auth_secret: String,
-    /// Whether lookups get the secret too. The name says the opposite, as in go-nsq.
+    /// Whether lookups that ask for the secret get it. The name says the opposite, as in go-nsq.
     pub skip_lookupd_authorization: bool,
 }
 
 /// `tls_root_ca_file`, `tls_cert`, `tls_key`, `tls_insecure_skip_verify`, `tls_min_version`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct TlsOptions {
-    /// The CAs of the nodes' certificates. Default: the system's.
+    /// The CAs of the nodes' certificates. With them, a node without TLS is refused. Default: the
+    /// system's.
     pub authorities: Option<CaCertificates>,
     /// The certificate for nodes that ask for one.
     pub identity: Option<Identity>,
@@ -105,11 +106,25 @@ pub struct TlsOptions {
     pub insecure_skip_verify: bool,
     /// Accepted versions of TLS.
     pub versions: Versions,
-    /// With `tls_v1`, whether lookups too get `auth_secret` only over TLS.
+    /// With CAs or `tls_v1`, whether lookups too get `auth_secret` only over TLS. Default: `true`.
     pub is_required_for_lookups: bool,
     /// Files named so far. They are read when both are known.
     cert: String,
     key: String,
+}
+
+impl Default for TlsOptions {
+    fn default() -> Self {
+        Self {
+            authorities: None,
+            identity: None,
+            insecure_skip_verify: false,
+            versions: Versions::default(),
+            is_required_for_lookups: true,
+            cert: String::new(),
+            key: String::new(),
+        }
+    }
 }
 
 impl Default for Options {

@@ -88,7 +88,6 @@ impl Options {
             "auth_secret" => &mut self.auth_secret,
             _ => {
                 let field = match name {
-                    "tls_v1" => &mut self.tls_v1,
                     "tls_insecure_skip_verify" => &mut self.tls.insecure_skip_verify,
                     "deflate" => &mut self.deflate,
                     "snappy" => &mut self.snappy,
@@ -121,6 +120,11 @@ impl Options {
                 interval(value).map(|value| self.output_buffer_timeout = value)
             }
             "local_addr" => address(value).map(|value| self.local_addr = Some(value)),
+            "tls_v1" => boolean(value).map(|value| {
+                self.tls_v1 = value;
+                // The CAs alone would demand TLS.
+                self.tls.authorities.take_if(|_| !value);
+            }),
             "backoff_strategy" => match value {
                 "" | "exponential" => Ok(BackoffStrategy::Exponential),
                 "full_jitter" => Ok(BackoffStrategy::FullJitter),

@@ -77,7 +77,7 @@ async fn what_is_no_url_of_a_web_server_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn redirections_and_odd_headers_are_taken_and_a_password_stays_with_its_host() {
+async fn redirections_and_odd_headers_are_taken_and_a_password_follows_none() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -108,5 +108,5 @@ async fn redirections_and_odd_headers_are_taken_and_a_password_stays_with_its_ho
         let client = HttpClient::new(limits, None).without_probes();
         assert_eq!(client.get(&url, &[]).await.unwrap().status, 200);
     };
-    assert_eq!(tokio::join!(serve, ask).0, [true, true, false]);
+    assert_eq!(tokio::join!(serve, ask).0, [true, false, false]);
 }

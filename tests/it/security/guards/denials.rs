@@ -1,7 +1,7 @@
 //! How commands get their CA, certificate and secret, and what they say if one is missing or wrong.
 
 use super::cluster::{Files, GatewayPorts, Node, SECRET_PREFIX, grapevine, output_of};
-use crate::support::{Nsqd, Running, eventually, eventually_ok};
+use crate::support::{Frame, Nsqd, RawClient, Running, eventually, eventually_ok};
 
 /// Command lines that need more than a secret without roles and permits.
 const LINES: [&str; 20] = [
@@ -153,6 +153,50 @@ fn sub_needs_no_ca_where_tls_is_optional() {
     node.post_ok("/pub?topic=t", b"hello");
     let sub = grapevine(&format!("sub -n=1 t/c -nsqd-http-address={}", node.http()));
     assert_eq!(output_of(sub).as_deref(), Ok("hello\n"));
+}
+
+#[test]
+fn a_secret_travels_with_tls_also_where_that_is_optional() {
+    let flags = ["-tls-required=false".to_owned(), "-tls-client-auth-policy=".to_owned()];
+    let bench = Bench::start(&flags);
+    for line in ["pub t hello", "sub -n=1 t/c"] {
+        let run = |ca: &str| {
+            let mut command = grapevine(&format!("{line} {}", bench.node.flag()));
+            command.env("GRAPEVINE_SECRET", format!("{SECRET_PREFIX}service"));
+            command.env("SSL_CERT_FILE", bench.files.path(ca));
+            output_of(command)
+        };
+        assert_advises(run("client.pem"), "name its CA with -tls-root-ca-file");
+        run("ca.pem").expect(line);
+    }
+}
+
+#[test]
+fn with_a_ca_file_a_tool_refuses_a_node_without_tls_unless_it_is_told_otherwise() {
+    let files = Files::new();
+    let node = Nsqd::start(&[]);
+    node.post_ok("/pub?topic=t", b"hello");
+    let tail = |flags: &[&str]| {
+        let mut tail =
+            grapevine(&format!("nsq_tail -n=1 -topic=t -nsqd-tcp-address={}", node.tcp()));
+        tail.arg(files.flag("tls-root-ca-file", "ca.pem")).args(flags);
+        output_of(tail)
+    };
+    assert_advises(tail(&[]), "go only to nodes with TLS");
+    assert_eq!(tail(&["-consumer-opt=tls_v1,false"]).as_deref(), Ok("hello\n"));
+}
+
+#[test]
+fn a_node_that_requires_tls_invites_no_secret_without_it() {
+    let bench = Bench::start(&[]);
+    for asks_for_tls in [false, true] {
+        let mut client = RawClient::v2(&bench.node.nsqd().tcp());
+        let identify = format!(r#"{{"feature_negotiation":true,"tls_v1":{asks_for_tls}}}"#);
+        client.command("IDENTIFY", Some(identify.as_bytes()));
+        let Frame::Response(answer) = client.frame() else { panic!("no answer to IDENTIFY") };
+        let answer: serde_json::Value = serde_json::from_slice(&answer).expect("JSON");
+        assert_eq!(answer["auth_required"], asks_for_tls);
+    }
 }
 
 #[test]

@@ -22,8 +22,7 @@ pub(crate) fn options() -> Result<Options, Box<dyn Error>> {
     let ca = CaCertificates::read(PemFile { flag: "CA_FILE", path: &required("CA_FILE")? })?;
     // The file may end in a newline, which is not a part of the secret.
     let auth_secret = fs::read_to_string(required("SECRET_FILE")?)?.trim().to_owned();
-    let mut options = Options { tls_v1: true, auth_secret, ..Options::default() };
+    let mut options = Options { auth_secret, ..Options::default() };
     options.tls.authorities = Some(ca);
-    options.tls.is_required_for_lookups = true;
     Ok(options)
 }

@@ -63,9 +63,10 @@ async fn a_lookup_that_is_down_does_not_matter_beside_another() {
     wanted.lookups = vec![down.address(), lookup.address()];
     wanted.options.auth_secret = "sesame".to_owned();
     let _consumer = Consumer::start(wanted).await.unwrap();
+    let unasked = answer(&lookup, "401 Unauthorized", "", "").await;
     let probe = answer(&lookup, "200 OK", "", "OK").await;
     assert_eq!(probe[0], "GET /ping HTTP/1.1");
-    assert!(!probe.concat().contains("sesame"), "{probe:?}");
+    assert!(![unasked, probe].concat().concat().contains("sesame"));
     // The form of nsqlookupd before 1.0.
     let enveloped = format!(r#"{{"status_code":200,"data":{}}}"#, producers(&[&node]));
     let head = answer(&lookup, "200 OK", "", &enveloped).await;
