@@ -1,4 +1,4 @@
-// Package grapevine publishes and runs jobs on a Grapevine cluster, with go-nsq.
+// Package grapevine publishes and runs jobs on a Grapevine cluster.
 package grapevine
 
 import (
@@ -38,12 +38,14 @@ func Getenv(name, fallback string) string {
 type Cluster struct {
 	// Each is HOST, HOST:PORT or HOST:PORT:HTTP_PORT. The default is the list in GATEWAYS, or else 127.0.0.1.
 	Gateways []string
-	// It turns TLS on. The default is CA_FILE.
+	// With it, nothing goes on without TLS. The default is CA_FILE.
 	CAFile string
 	// For mutual TLS.
 	CertFile, KeyFile string
 	// The default is the content of SECRET_FILE.
 	Secret string
+	// Whether a gateway without TLS on another machine gets the secret. ALLOW_UNENCRYPTED_SECRET=1 sets it too.
+	AllowUnencryptedSecret bool
 	// How long a publisher repeats a request. The default is a minute.
 	RetryTime time.Duration
 	// The default is the standard logger.
@@ -56,15 +58,18 @@ type gateway struct {
 
 // settings are those of a Cluster, with its defaults and the content of its files.
 type settings struct {
-	gateways  []gateway
-	tls       *tls.Config
-	secret    string
-	retryTime time.Duration
-	log       *log.Logger
+	gateways []gateway
+	// It is nil without a CA file.
+	tls                     *tls.Config
+	secret                  string
+	allowsUnencryptedSecret bool
+	retryTime               time.Duration
+	log                     *log.Logger
 }
 
 func (c Cluster) settings() (*settings, error) {
 	s := &settings{secret: c.Secret, retryTime: c.RetryTime, log: c.Log}
+	s.allowsUnencryptedSecret = c.AllowUnencryptedSecret || os.Getenv("ALLOW_UNENCRYPTED_SECRET") == "1"
 	if s.retryTime == 0 {
 		s.retryTime = time.Minute
 	}
@@ -92,6 +97,15 @@ func (c Cluster) settings() (*settings, error) {
 	var err error
 	s.tls, err = c.readTLS()
 	return s, err
+}
+
+// checkWayOfSecret returns an error unless a gateway that asks for the secret may get it on this socket.
+func (s *settings) checkWayOfSecret(socket net.Conn) error {
+	_, isEncrypted := socket.(*tls.Conn)
+	if isEncrypted || s.allowsUnencryptedSecret || socket.RemoteAddr().(*net.TCPAddr).IP.IsLoopback() {
+		return nil
+	}
+	return errors.New("the gateway asks for the secret, but offers no TLS; ALLOW_UNENCRYPTED_SECRET=1 would send it anyway")
 }
 
 func (c Cluster) readTLS() (*tls.Config, error) {

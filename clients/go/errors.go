@@ -2,6 +2,7 @@ package grapevine
 
 import (
 	"errors"
+	"fmt"
 	"time"
 )
 
@@ -30,3 +31,7 @@ func isRefused(err error) bool {
 
 // ErrUnavailable says that no gateway has confirmed a request in time. It may still have been carried out.
 var ErrUnavailable = errors.New("no gateway has confirmed the request")
+
+// ErrQueueFull says that the queue has reached a limit of its policy. The job may fit when workers have caught up. It
+// wraps ErrUnavailable.
+var ErrQueueFull = fmt.Errorf("%w, because its queue is full", ErrUnavailable)

@@ -11,6 +11,7 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -18,13 +19,23 @@ import (
 // A gateway may search for a job for 20 s.
 const requestTime = 25 * time.Second
 
-const probeTime = 2 * time.Second
+const (
+	probeTime      = 2 * time.Second
+	answerBytesMax = 16 << 20
+)
 
 // httpAPI sends the requests for which NSQ's protocol has no command. It stays with one gateway until that fails.
 type httpAPI struct {
 	settings *settings
-	client   *http.Client
 	current  atomic.Int32
+	// The addresses that have asked for TLS, and for the secret.
+	withTLS, wantingSecret sync.Map
+}
+
+// A way says how a request goes to a gateway.
+type way struct {
+	address           string
+	hasTLS, hasSecret bool
 }
 
 type httpAnswer struct {
@@ -49,16 +60,7 @@ func (a httpAnswer) check() error {
 	return nil
 }
 
-func newHTTPAPI(s *settings) *httpAPI {
-	transport := &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: attemptTime}).DialContext,
-		TLSClientConfig:     s.tls,
-		TLSHandshakeTimeout: attemptTime,
-		// If an old connection fails, nobody knows whether the gateway has got the request.
-		DisableKeepAlives: true,
-	}
-	return &httpAPI{settings: s, client: &http.Client{Timeout: requestTime, Transport: transport}}
-}
+func newHTTPAPI(s *settings) *httpAPI { return &httpAPI{settings: s} }
 
 // post repeats a request until its status is below 500. isInDoubt says whether an attempt has failed that a gateway may
 // have carried out.
@@ -67,17 +69,14 @@ func (h *httpAPI) post(
 ) (answer httpAnswer, isInDoubt bool, err error) {
 	deadline := time.Now().Add(retryTime)
 	var wasSent atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(httptrace.GotConnInfo) { wasSent.Store(true) },
-	})
 	for {
 		index := h.current.Load()
 		address := h.settings.gateways[index].http
-		answer, err = h.postOnce(ctx, address+path+"?"+query.Encode())
+		answer, err = h.attempt(ctx, address, path+"?"+query.Encode(), &wasSent)
 		if err == nil {
 			return answer, isInDoubt, nil
 		}
-		isInDoubt = wasSent.Load()
+		isInDoubt = isInDoubt || wasSent.Load()
 		if ctx.Err() != nil {
 			return answer, isInDoubt, ctx.Err()
 		}
@@ -96,40 +95,62 @@ func (h *httpAPI) post(
 func (h *httpAPI) isReady(ctx context.Context, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, h.scheme()+address+"/health/ready", nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "/health/ready", nil)
 	if err != nil {
 		return false
 	}
-	response, err := h.client.Do(request)
-	if err != nil {
-		return false
-	}
-	defer response.Body.Close()
-	return response.StatusCode == http.StatusOK
+	answer, err := h.send(way{address: address, hasTLS: h.settings.tls != nil}, request)
+	return err == nil && answer.status == http.StatusOK
 }
 
-func (h *httpAPI) scheme() string {
-	if h.settings.tls != nil {
-		return "https://"
-	}
-	return "http://"
-}
+// attempt sends the secret only after the gateway has asked for it, and with TLS if the gateway has that. wasSent says
+// whether its last request may have reached the gateway.
+func (h *httpAPI) attempt(ctx context.Context, address, target string, wasSent *atomic.Bool) (httpAnswer, error) {
+	_, hasTLS := h.withTLS.Load(address)
+	_, hasSecret := h.wantingSecret.Load(address)
+	w := way{address: address, hasTLS: hasTLS || h.settings.tls != nil, hasSecret: hasSecret}
 
-func (h *httpAPI) postOnce(ctx context.Context, target string) (httpAnswer, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, h.scheme()+target, nil)
+	wasSent.Store(false)
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { wasSent.Store(true) }}
+	request, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), http.MethodPost, target, nil)
 	if err != nil {
 		return httpAnswer{}, err
 	}
 	if h.settings.secret != "" {
+		// A gateway that has TLS then says so, also where that is optional.
+		request.Header.Set("X-NSQ-TLS", "required")
+	}
+	answer, err := h.send(w, request)
+	switch {
+	case err != nil || h.settings.secret == "":
+		return answer, err
+	case answer.Code == "TLS_REQUIRED" && !w.hasTLS:
+		h.withTLS.Store(address, true)
+	case answer.status == http.StatusUnauthorized && !w.hasSecret:
+		h.wantingSecret.Store(address, true)
+	default:
+		return answer, nil
+	}
+	return h.attempt(ctx, address, target, wasSent)
+}
+
+// send completes a request that has only a path, and follows no redirect.
+func (h *httpAPI) send(w way, request *http.Request) (httpAnswer, error) {
+	request.URL.Scheme, request.URL.Host = "http", w.address
+	if w.hasTLS {
+		request.URL.Scheme = "https"
+	}
+	if w.hasSecret {
 		request.Header.Set("Authorization", "Bearer "+h.settings.secret)
 	}
-	response, err := h.client.Do(request)
+	ctx, cancel := context.WithTimeout(request.Context(), requestTime)
+	defer cancel()
+	response, err := h.transport(w).RoundTrip(request.WithContext(ctx))
 	if err != nil {
-		// The outer error repeats the whole URL.
-		return httpAnswer{}, errors.Unwrap(err)
+		return httpAnswer{}, err
 	}
 	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
+	body, err := io.ReadAll(io.LimitReader(response.Body, answerBytesMax))
 	answer := httpAnswer{status: response.StatusCode}
 	if err == nil && strings.HasPrefix(string(body), "{") {
 		err = json.Unmarshal(body, &answer)
@@ -138,4 +159,25 @@ func (h *httpAPI) postOnce(ctx context.Context, target string) (httpAnswer, erro
 		err = errors.New(answer.String())
 	}
 	return answer, err
+}
+
+func (h *httpAPI) transport(w way) *http.Transport {
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		socket, err := (&net.Dialer{Timeout: attemptTime}).DialContext(ctx, network, address)
+		if err != nil || w.hasTLS || !w.hasSecret {
+			return socket, err
+		}
+		if err := h.settings.checkWayOfSecret(socket); err != nil {
+			socket.Close()
+			return nil, err
+		}
+		return socket, nil
+	}
+	return &http.Transport{
+		DialContext:         dial,
+		TLSClientConfig:     h.settings.tls,
+		TLSHandshakeTimeout: attemptTime,
+		// If an old connection fails, nobody knows whether the gateway has got the request.
+		DisableKeepAlives: true,
+	}
 }

@@ -8,9 +8,13 @@ import (
 	"github.com/nsqio/go-nsq"
 )
 
+const touchInterval = 5 * time.Second
+
 // A delivery is a job that has arrived, and has not ended.
 type delivery struct {
 	message *nsq.Message
+	// What the gateway is told at the end. At first that is to deliver the job again.
+	answer *nsq.Command
 	// It ends when the job is aborted.
 	ctx   context.Context
 	abort context.CancelFunc
@@ -34,13 +38,12 @@ func (l *link) setCredit(credit int) {
 	if credit < 0 {
 		credit = 0
 	}
-	if limit := int(l.conn.MaxRDY()); credit > limit {
-		credit = limit
+	if credit > l.wire.creditMax {
+		credit = l.wire.creditMax
 	}
 	if credit != l.credit && !l.isStopping && l.isOpen() {
 		l.credit = credit
-		// OnIOError gets its error.
-		_ = l.conn.WriteCommand(nsq.Ready(credit))
+		l.send(nsq.Ready(credit))
 	}
 }
 
@@ -59,11 +62,9 @@ func (l *link) stop() {
 // closeWhenStopped returns when the last answers are written.
 func (l *link) closeWhenStopped() {
 	<-l.stopped
+	l.closeWhenAnswered()
+	_ = sleep(l.alive, attemptTime)
 	l.close(errClosed)
-	select {
-	case <-l.flushed:
-	case <-time.After(attemptTime):
-	}
 }
 
 func (l *link) onMessage(message *nsq.Message) { l.subscription.receive(l, message) }
@@ -80,10 +81,18 @@ func (l *link) onLateAnswer(text string) {
 	}
 }
 
-// reportLoss logs a failure that has aborted jobs.
-func (l *link) reportLoss() {
-	<-l.alive.Done()
+// keepTouching runs as long as the connection, and then logs a failure that has aborted jobs.
+func (l *link) keepTouching() {
 	s := l.subscription
+	for sleep(l.alive, touchInterval) == nil {
+		s.mutex.Lock()
+		for job := range l.jobs {
+			if job.ctx.Err() == nil {
+				l.send(nsq.Touch(job.message.ID))
+			}
+		}
+		s.mutex.Unlock()
+	}
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	if len(l.jobs) > 0 && !l.isStopping {

@@ -18,7 +18,7 @@ type Publisher struct {
 
 	mutex      sync.Mutex
 	connection *connection
-	next       int
+	current    int
 }
 
 // PublishOptions are the optional properties of a job.
@@ -42,8 +42,8 @@ func (c Cluster) NewPublisher() (*Publisher, error) {
 	return &Publisher{settings: s, http: newHTTPAPI(s)}, nil
 }
 
-// Publish returns nil when the cluster has stored the job. It returns Refused at once, or ErrUnavailable after the
-// RetryTime.
+// Publish returns nil when the cluster has stored the job. It returns Refused or ErrQueueFull at once, or
+// ErrUnavailable after the RetryTime.
 func (p *Publisher) Publish(topic string, body []byte) error {
 	return p.PublishWith(context.Background(), topic, body, PublishOptions{})
 }
@@ -54,39 +54,100 @@ func (p *Publisher) PublishWith(ctx context.Context, topic string, body []byte, 
 	if err != nil {
 		return err
 	}
-	deadline := time.Now().Add(p.settings.retryTime)
-	for ctx.Err() == nil {
-		connection := p.connect()
-		err := connection.request(ctx, command)
-		if err == nil || isRefused(err) || err == ctx.Err() {
-			return err
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("%w: %s: %v", ErrUnavailable, connection.address, err)
-		}
-		p.settings.log.Printf("%s: %v", connection.address, err)
-		_ = sleep(ctx, retryPause)
+	if err := ctx.Err(); err != nil {
+		return err
 	}
-	return ctx.Err()
+	r := newRequest(command, topic)
+	p.mutex.Lock()
+	if p.connection == nil {
+		p.connect(0)
+	}
+	p.connection.submit(r)
+	p.mutex.Unlock()
+	select {
+	case err := <-r.answer:
+		return err
+	case <-ctx.Done():
+		r.abandon()
+		return ctx.Err()
+	}
 }
 
-// Close closes the connection. A later publish opens another.
+// Close closes the connection when its publishes are answered. A later publish opens another.
 func (p *Publisher) Close() {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
 	if p.connection != nil {
-		p.connection.close(errClosed)
+		p.connection.closeWhenAnswered()
+		p.connection = nil
 	}
 }
 
-func (p *Publisher) connect() *connection {
+// connect needs the mutex.
+func (p *Publisher) connect(pause time.Duration) {
+	c := newConnection(p.settings, p.settings.gateways[p.current].tcp, pause, nil)
+	p.connection = c
+	go func() {
+		<-c.alive.Done()
+		p.repeatAfter(c)
+	}()
+}
+
+// repeatAfter hands the publishes of a closed connection to the next one.
+func (p *Publisher) repeatAfter(closed *connection) {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
-	if p.connection == nil || !p.connection.isOpen() {
-		p.connection = newConnection(p.settings, p.settings.gateways[p.next].tcp, nil)
-		p.next = (p.next + 1) % len(p.settings.gateways)
+	if p.connection == closed {
+		p.connection = nil
 	}
-	return p.connection
+	unanswered := closed.takeUnanswered()
+	var pause time.Duration
+	switch err := closed.err(); {
+	case len(unanswered) == 0:
+	case isRefused(err) && closed.wire == nil:
+		for _, r := range unanswered {
+			r.answer <- err
+		}
+		return
+	case isRefused(err):
+		// It was another job that the gateway has refused.
+	default:
+		p.current = (p.current + 1) % len(p.settings.gateways)
+		unanswered = p.withoutExpired(closed, unanswered)
+		pause = retryPause
+	}
+	if len(unanswered) == 0 {
+		return
+	}
+	if p.connection == nil {
+		p.connect(pause)
+	}
+	p.connection.submit(unanswered...)
+}
+
+// withoutExpired ends the publishes whose time is over. It returns the others, in the order for their next attempt.
+func (p *Publisher) withoutExpired(failed *connection, unanswered []*request) []*request {
+	failure := fmt.Sprintf("%s: %v", failed.address, failed.err())
+	var first, last []*request
+	for _, r := range unanswered {
+		// The wait behind publishes that were being confirmed does not count.
+		if r.timesSent <= 1 && failed.confirmedAt.After(r.waitsSince) {
+			r.waitsSince = failed.confirmedAt
+		}
+		switch {
+		case time.Since(r.waitsSince) > p.settings.retryTime:
+			r.answer <- fmt.Errorf("%w: %s", ErrUnavailable, failure)
+		// The oldest publish may be the cause, so its topic lets the others go first.
+		case r.topic == unanswered[0].topic:
+			last = append(last, r)
+		default:
+			first = append(first, r)
+		}
+	}
+	if len(first)+len(last) > 0 {
+		p.settings.log.Print(failure)
+	}
+	return append(first, last...)
 }
 
 // publishCommand refuses what it can, because a gateway's refusal closes the connection of all publishes.
@@ -100,8 +161,7 @@ func publishCommand(topic string, body []byte, options PublishOptions) (*nsq.Com
 	if strings.IndexFunc(options.Key+options.ID, func(r rune) bool { return r <= ' ' }) >= 0 {
 		return nil, Refused("E_INVALID a key or an id must have no space or control character")
 	}
-	// The write may outlast the call, after which the caller may use its slice again.
-	command := nsq.Publish(topic, append([]byte(nil), body...))
+	command := nsq.Publish(topic, body)
 	if options.Delay > 0 {
 		milliseconds := (options.Delay + time.Millisecond - 1).Milliseconds()
 		command.Name = []byte("DPUB")

@@ -29,7 +29,7 @@ type subscription struct {
 	settings    *settings
 	subscribe   *nsq.Command
 	concurrency int
-	// It runs in a goroutine of its own, and must answer the message.
+	// It runs in a goroutine of its own, and may change the answer.
 	handle func(job *delivery)
 
 	mutex sync.Mutex
@@ -59,7 +59,7 @@ func (s *subscription) maintain(ctx context.Context) error {
 		case err == nil:
 			failures = 0
 			hasSubscribed = true
-		// Later, the cause may be one node's auth file, or an auth server that is down.
+		// Later, the cause may be one node's auth file.
 		case isRefused(err) && !hasSubscribed:
 			return err
 		case ctx.Err() == nil:
@@ -114,12 +114,12 @@ func (s *subscription) needsLink() bool {
 
 func (s *subscription) addLink(ctx context.Context, address string) error {
 	l := &link{subscription: s, openedAt: time.Now(), jobs: map[*delivery]bool{}, stopped: make(chan struct{})}
-	l.connection = newConnection(s.settings, address, l)
+	l.connection = newConnection(s.settings, address, 0, l)
 	if err := l.request(ctx, s.subscribe); err != nil {
 		l.close(err)
 		return err
 	}
-	go l.reportLoss()
+	go l.keepTouching()
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	s.links = append(s.links, l)
@@ -131,22 +131,30 @@ func (s *subscription) receive(l *link, message *nsq.Message) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	if l.isStopping {
-		message.RequeueWithoutBackoff(0)
+		l.send(nsq.Requeue(message.ID, 0))
 		return
 	}
-	job := &delivery{message: message}
+	job := &delivery{message: message, answer: nsq.Requeue(message.ID, 0)}
 	job.ctx, job.abort = context.WithCancel(l.alive)
 	l.jobs[job] = true
 	s.quietSince = time.Now()
 	s.shareCredit()
 	go func() {
+		// A handler may also end its goroutine.
+		defer s.end(l, job)
 		s.handle(job)
-		job.abort()
-		s.mutex.Lock()
-		defer s.mutex.Unlock()
-		delete(l.jobs, job)
-		s.shareCredit()
 	}()
+}
+
+func (s *subscription) end(l *link, job *delivery) {
+	job.abort()
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if l.jobs[job] {
+		delete(l.jobs, job)
+		l.send(job.answer)
+		s.shareCredit()
+	}
 }
 
 // shareCredit needs the mutex.
@@ -197,10 +205,15 @@ func (s *subscription) stop() {
 	}
 }
 
+// close hands back the jobs whose handlers have not returned.
 func (s *subscription) close() {
 	s.mutex.Lock()
 	s.isClosed = true
 	for _, l := range s.links {
+		for job := range l.jobs {
+			delete(l.jobs, job)
+			l.send(nsq.Requeue(job.message.ID, 0))
+		}
 		s.closeLink(l)
 	}
 	s.mutex.Unlock()

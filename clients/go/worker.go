@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"time"
@@ -14,10 +15,11 @@ import (
 )
 
 const (
-	touchInterval = 5 * time.Second
-	rejectTime    = 15 * time.Second
+	rejectTime = 15 * time.Second
 	// For handlers to return after their jobs were aborted at a shutdown.
-	abortTime      = time.Second
+	abortTime = time.Second
+	// Without a policy, a job that fails would otherwise come again at once. A longer backoff of the policy wins.
+	retryDelayMin  = time.Second
 	maxReasonBytes = 1024
 )
 
@@ -30,7 +32,8 @@ type Job struct {
 	Attempt int
 }
 
-// A Handler runs one job. The job is finished after nil, rejected after Hopeless, and retried after other errors.
+// A Handler runs one job. The job is finished after nil, rejected after Hopeless, and retried after other errors
+// and after a panic.
 type Handler func(body []byte) error
 
 // A JobHandler is a Handler that knows more. Its context ends when the job is no longer this worker's, or when the
@@ -113,10 +116,7 @@ func (r *run) shutDown() {
 			job.abort()
 		}
 	}
-	// go-nsq closes no connection that has an unanswered message.
-	for _, job := range r.waitForJobs(abortTime) {
-		job.message.RequeueWithoutBackoff(0)
-	}
+	r.waitForJobs(abortTime)
 	r.subscription.close()
 }
 
@@ -133,7 +133,6 @@ func (r *run) waitForJobs(limit time.Duration) []*delivery {
 }
 
 func (r *run) handle(job *delivery) {
-	go keepTouching(job)
 	select {
 	case r.places <- struct{}{}:
 		defer func() { <-r.places }()
@@ -141,33 +140,36 @@ func (r *run) handle(job *delivery) {
 	case <-r.stopping.Done():
 	}
 	if job.ctx.Err() != nil || r.stopping.Err() != nil {
-		job.message.RequeueWithoutBackoff(0)
 		return
 	}
 
 	message := job.message
+	// This answer stays if the handler ends its goroutine.
+	job.answer = nsq.Requeue(message.ID, retryDelayMin)
 	err := r.work(job)
 	var delay RetryAfter
 	switch {
 	case err == nil:
 		// A rejected job too keeps its credit until it is finished.
-		message.Finish()
+		job.answer = nsq.Finish(message.ID)
+	case err == errAborted:
+		r.settings.log.Printf("%s was aborted in attempt %d", message.ID, message.Attempts)
+		job.answer = nsq.Requeue(message.ID, 0)
 	case errors.As(err, &delay):
 		r.settings.log.Printf("%s is deferred in attempt %d: %v", message.ID, message.Attempts, err)
 		if delay < 0 {
 			delay = 0
 		}
-		message.RequeueWithoutBackoff(time.Duration(delay))
+		job.answer = nsq.Requeue(message.ID, time.Duration(delay))
 	default:
 		r.settings.log.Printf("%s failed in attempt %d: %v", message.ID, message.Attempts, err)
-		// The channel's policy chooses the delay.
-		message.RequeueWithoutBackoff(0)
 	}
 }
 
+var errAborted = errors.New("it was aborted")
+
 func (r *run) work(job *delivery) error {
-	message := job.message
-	err := r.Handler(job.ctx, Job{Body: message.Body, ID: string(message.ID[:]), Attempt: int(message.Attempts)})
+	err := r.callHandler(job)
 	var reason Hopeless
 	if errors.As(err, &reason) {
 		return r.reject(job, string(reason))
@@ -177,10 +179,24 @@ func (r *run) work(job *delivery) error {
 	}
 	// The handler may have returned early.
 	if job.ctx.Err() != nil {
-		return errors.New("it was aborted")
+		return errAborted
 	}
-	r.settings.log.Printf("%s is done", message.ID)
+	r.settings.log.Printf("%s is done", job.message.ID)
 	return nil
+}
+
+func (r *run) callHandler(job *delivery) (err error) {
+	hasReturned := false
+	defer func() {
+		// Before Go 1.21, recover cannot tell panic(nil) from no panic.
+		if cause := recover(); !hasReturned {
+			err = fmt.Errorf("panic of the type %T: %v\n%s", cause, cause, debug.Stack())
+		}
+	}()
+	message := job.message
+	err = r.Handler(job.ctx, Job{Body: message.Body, ID: string(message.ID[:]), Attempt: int(message.Attempts)})
+	hasReturned = true
+	return err
 }
 
 func (r *run) reject(job *delivery, reason string) error {
@@ -204,10 +220,4 @@ func (r *run) reject(job *delivery, reason string) error {
 	}
 	r.settings.log.Printf("%s is rejected: %s", job.message.ID, reason)
 	return nil
-}
-
-func keepTouching(job *delivery) {
-	for sleep(job.ctx, touchInterval) == nil {
-		job.message.Touch()
-	}
 }

@@ -4,13 +4,15 @@
 export interface ClusterOptions {
   /** Each is HOST, HOST:PORT or HOST:PORT:HTTP_PORT. The default is the list in GATEWAYS, or else 127.0.0.1. */
   gateways?: string[] | string
-  /** It turns TLS on, which needs host names in `gateways`. The default is CA_FILE. */
+  /** With it, nothing goes on without TLS. The default is CA_FILE. */
   caFile?: string
   /** For mutual TLS. */
   certFile?: string
   keyFile?: string
   /** The default is the content of SECRET_FILE. */
   secret?: string
+  /** Whether a gateway without TLS on another machine gets the secret. ALLOW_UNENCRYPTED_SECRET=1 sets it too. */
+  allowUnencryptedSecret?: boolean
   /** How long a publisher repeats a request. The default is a minute. */
   retryMs?: number
   /** The default is `console.error`. */
@@ -42,15 +44,16 @@ export type CancelResult = 'cancelled' | 'running' | 'paused' | 'not_found' | 'u
 export class Publisher {
   constructor(options?: ClusterOptions)
   /**
-   * Resolves when the cluster has stored the job. Throws `Refused` at once, or `Unavailable` after `retryMs`.
-   * An object is sent as JSON. An array is a batch of jobs, and takes no options.
+   * Resolves when the cluster has stored the job. Throws `Refused` or `QueueFull` at once, or `Unavailable` after
+   * `retryMs`. An ArrayBuffer and its views are sent as bytes, and another object as JSON. One whose content JSON would
+   * lose, such as a Blob or a Map, is refused. An array is a batch of jobs, and takes no options.
    */
   publish(topic: string, body: string | Uint8Array | object, options?: PublishOptions): Promise<void>
   /** Finds a job by the id with which it was published. The topic needs the policy `once`. */
   find(topic: string, channel: string, id: string): Promise<JobStatus>
   /** Cancels a job that no worker has. `Unavailable` means that no gateway has got the request. */
   cancel(topic: string, channel: string, id: string): Promise<CancelResult>
-  /** Closes the connection, so that the process can end. A later publish opens another. */
+  /** Closes the connection when its publishes are answered, so that the process can end. A later one opens another. */
   close(): void
 }
 
@@ -96,3 +99,6 @@ export class Refused extends Error {}
 
 /** No gateway has confirmed the request in time. It may still have been carried out. */
 export class Unavailable extends Error {}
+
+/** The queue has reached a limit of its policy. The job may fit when workers have caught up. */
+export class QueueFull extends Unavailable {}

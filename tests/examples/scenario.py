@@ -30,7 +30,7 @@ assert MAX_ATTEMPTS > 5, "otherwise a library that discards jobs would pass"
 MESSAGE_TIMEOUT = 20
 
 # The examples that use a package of clients/, each with the user agent of its library.
-PACKAGES = {"go": "go-nsq/", "python": "pynsq/", "node": "nsqjs/"}
+PACKAGES = {"go": "grapevine-go", "python": "grapevine-python", "node": "grapevine-node"}
 
 # The `state` in /stats of a client that has sent CLS.
 CLOSING = 4

@@ -1,5 +1,6 @@
 // Where the gateways are, and what they ask of a client.
 const { readFileSync } = require('node:fs')
+const { TLSSocket } = require('node:tls')
 
 // For one attempt to connect or to publish.
 const ATTEMPT_MS = 5_000
@@ -31,8 +32,16 @@ class Cluster {
     this.tls = caFile ? { ca: read(caFile), cert: read(options.certFile), key: read(options.keyFile) } : null
     // The file may end in a newline, which is not a part of the secret.
     this.secret = options.secret || read(process.env.SECRET_FILE)?.toString().trim()
+    this.allowUnencryptedSecret = options.allowUnencryptedSecret || process.env.ALLOW_UNENCRYPTED_SECRET === '1'
     this.retryMs = options.retryMs ?? 60_000
     this.log = options.log ?? ((line) => console.error(line))
+  }
+
+  /** The secret for a gateway that asks for it. @param {import('node:net').Socket} socket It must be connected. */
+  secretFor(socket) {
+    const isLoopback = /^(127\.|::1$)/.test(socket.remoteAddress ?? '')
+    if (socket instanceof TLSSocket || isLoopback || this.allowUnencryptedSecret) return this.secret
+    throw new Error('the gateway asks for the secret, but offers no TLS; ALLOW_UNENCRYPTED_SECRET=1 would send it anyway')
   }
 }
 

@@ -1,138 +1,273 @@
 // One connection to a gateway. After an error it stays closed.
 //
-// It is one of nsqjs's connections. Reader hides which jobs a lost connection had, and divides its credit among the
-// gateways.
-const { setImmediate: nextTurn } = require('node:timers/promises')
-const nsq = require('nsqjs')
+// nsqjs encodes the commands. Its connections are not used, because they send the secret whether or not TLS has begun.
+const { once } = require('node:events')
+const net = require('node:net')
+const { hostname } = require('node:os')
+const tls = require('node:tls')
+const FrameBuffer = require('nsqjs/lib/framebuffer')
+const wire = require('nsqjs/lib/wire')
 const { ATTEMPT_MS } = require('./cluster')
-const { Refused, textOf } = require('./errors')
+const { QueueFull, Refused, textOf } = require('./errors')
 
-const HEARTBEAT_SECONDS = 5
-const SILENCE_MAX_MS = 12_000
-const MESSAGE_TIMEOUT_MS = 20_000
+// Times are counted in ticks. A blocked event loop misses them, and so does not blame the gateway.
+const TICK_MS = 250
+// A link that is slower counts as dead.
+const BYTES_PER_MS_MIN = 32
+
+// The requests that are sent and not answered. One is sent whatever its size.
+const SENT_MAX = 1024
+const SENT_BYTES_MAX = 1 << 20
+const FRAME_BYTES_MAX = 1 << 30
 
 // Every gateway would give the same answer.
-const REFUSAL = /^(E_BAD_|E_INVALID|E_UNAUTHORIZED|E_AUTH_(FAILED|FIRST|DISABLED))/
-// These say that a job is no longer ours. All other errors end the connection.
+const REFUSAL = /^(E_BAD_|E_INVALID|E_UNAUTHORIZED|E_AUTH_(?!FAILED .*no auth server has answered))/
+// A full disk concerns only one node.
+const FULL_QUEUE = /^E_.?PUB_FAILED .*(?<!-max-disk-bytes) is full$/
+// These say that a job is no longer ours.
 const LATE_ANSWER = /^E_(FIN|REQ|TOUCH)_FAILED/
 
+// A command that gets an answer.
+class Request {
+  waitsSince = performance.now()
+  timesSent = 0
+  size = 0
+  /** @type {(error: Error | null) => void} */
+  end = () => {}
+  /** @type {Promise<void>} */
+  answer = new Promise((resolve, reject) => (this.end = (error) => (error ? reject(error) : resolve())))
+
+  /** @param {() => Buffer} encode It is called only when the command is sent, so that a waiting one takes no copy. */
+  constructor(encode, topic = '') {
+    this.encode = encode
+    this.topic = topic
+  }
+}
+
+/** @param {Error} error @param {Request[]} unanswered */
+function failAll(error, unanswered) {
+  for (const request of unanswered) request.end(error)
+}
+
 class Connection {
-  /** @type {(message: any) => void} */
+  /** @type {(content: Buffer) => void} */
   onMessage = () => {}
   /** @type {(text: string) => void} */
   onLateAnswer = () => {}
+  onTick = () => {}
+  onClose = failAll
   /** Why it is closed. @type {Error | null} */
   error = null
-  /** @type {(error: Error) => void} */
-  #noteClose = () => {}
-  #conn
-  #watchdog
+  hasOpened = false
+  isClosing = false
+  creditMax = 0
+  jobTimeoutMs = 0
+  confirmedAt = 0
+  // The time since anything has come, and since an answer has come that was waited for.
+  silentMs = 0
+  #stalledMs = 0
+
+  #socket = new net.Socket()
+  #frames = new FrameBuffer()
+  /** @type {(content: Buffer) => void} */
+  #onHandshakeAnswer = () => {}
+  /** Those before `#waitingFrom` have been taken. @type {Request[]} */
+  #waiting = []
+  #waitingFrom = 0
+  /** A gateway answers in the order of the commands. @type {Request[]} */
+  #sent = []
+  #sentBytes = 0
+  #willSend = false
+  #timer
 
   /**
+   * Connects in the background, after the pause.
    * @param {import('./cluster').Cluster} cluster
    * @param {import('./cluster').Gateway} gateway
-   * @param {{ topic: string, channel: string }} [subscription] Without it, the connection publishes.
    */
-  constructor(cluster, gateway, subscription) {
+  constructor(cluster, gateway, pauseMs = 0) {
     this.gateway = gateway
-    const { host, tcpPort } = gateway
-    const options = {
-      tls: cluster.tls !== null,
-      ...cluster.tls,
-      authSecret: cluster.secret,
-      heartbeatInterval: HEARTBEAT_SECONDS,
-      messageTimeout: MESSAGE_TIMEOUT_MS,
-    }
-    // nsqjs refuses an option that is there but undefined.
-    const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
-    const conn = subscription
-      ? new nsq.NSQDConnection(host, tcpPort, subscription.topic, subscription.channel, given)
-      : new nsq.WriterNSQDConnection(host, tcpPort, given)
-    this.#conn = conn
-
-    /** @type {Promise<Error>} */
-    this.closed = new Promise((resolve) => (this.#noteClose = resolve))
-    /** @type {Promise<void>} */
-    this.opened = new Promise((resolve, reject) => {
-      conn.on('ready', resolve)
-      this.closed.then(reject)
-    })
-    conn.on('message', (/** @type {any} */ message) => this.onMessage(message))
-    conn.on('error', (/** @type {Error} */ error) => {
-      if (LATE_ANSWER.test(error.message)) this.onLateAnswer(error.message)
-      else this.close(classified(error))
-    })
-    conn.on('closed', () => this.close())
-    // nsqjs's idleTimeout also counts what we send, so touches would hide a gateway that hangs.
-    this.#watchdog = setInterval(() => {
-      const silence = Date.now() - (conn.lastReceivedTimestamp ?? Date.now())
-      if (silence > SILENCE_MAX_MS) this.close(new Error('the heartbeats have stopped'))
-    }, 1_000).unref()
-    conn.connect()
+    this.#timer = setTimeout(() => {
+      this.#timer = setInterval(() => this.#tick(), TICK_MS)
+      this.#open(cluster).catch((error) => this.close(error))
+    }, pauseMs)
   }
 
-  /** Closes the connection unless the promise settles in time. @param {Promise<unknown>} promise */
-  async withinAttempt(promise) {
-    const timer = setTimeout(() => this.close(new Error('no answer in time')), ATTEMPT_MS)
-    try {
-      await promise
-    } finally {
-      clearTimeout(timer)
+  /** @param {Request} request */
+  submit(request) {
+    this.#waiting.push(request)
+    if (!this.#sent.length) {
+      this.#sendWaiting()
+    } else if (!this.#willSend) {
+      // Those of one turn share a system call.
+      this.#willSend = true
+      process.nextTick(() => this.#sendWaiting())
     }
   }
 
-  /**
-   * @param {string} topic
-   * @param {(string | Buffer)[]} bodies
-   * @param {string} afterDelay The rest of a DPUB's line, or nothing for a PUB.
-   */
-  async publish(topic, bodies, afterDelay) {
-    await this.opened
-    // If a job was refused, it was another one.
-    if (this.error) throw new Error(this.error.message)
-    await new Promise((resolve, reject) => {
-      this.#conn.produceMessages(topic, bodies, afterDelay, (/** @type {Error | null} */ error) => {
-        if (error) reject(classified(error))
-        else resolve(undefined)
-      })
-    })
+  /** Sends a command, and waits for its answer. @param {Buffer} command */
+  async request(command) {
+    if (this.error) throw this.error
+    const request = new Request(() => command)
+    this.submit(request)
+    await request.answer
   }
 
-  /** @param {number} credit */
-  setCredit(credit) {
-    this.#conn.setRdy(credit)
+  /** @param {Buffer} command */
+  send(command) {
+    if (this.#socket.writable) this.#socket.write(command)
   }
 
-  /** nsqjs sends CLS only as it closes. */
-  announceStop() {
-    if (!this.error) this.#conn.write('CLS\n')
-  }
-
-  /** Resolves when the gateway has read the last answers. nsqjs's own `close` would discard them. */
+  /** Resolves when the gateway has read all that was sent. */
   async end() {
-    // nsqjs writes an answer in the next tick.
-    await nextTurn()
-    if (!this.error) this.#conn.outWriter.end()
-    await this.withinAttempt(this.closed)
+    if (this.error) return
+    const closed = once(this.#socket.end(), 'close', { signal: AbortSignal.timeout(ATTEMPT_MS) })
+    await closed.catch(() => this.close())
+  }
+
+  closeWhenAnswered() {
+    this.isClosing = true
+    if (!this.#sent.length && !this.#waiting.length) this.close()
   }
 
   close(error = new Error('the connection is closed')) {
     if (this.error) return
     this.error = error
-    clearInterval(this.#watchdog)
-    this.#noteClose(error)
-    // nsqjs creates its socket in the next tick.
-    process.nextTick(() => {
-      this.#conn.clearIdentifyTimeout()
-      this.#conn.outWriter.destroy()
-      this.#conn.statemachine.goto('CLOSED')
-    })
+    clearTimeout(this.#timer)
+    this.#socket.destroy()
+    this.onClose(error, [...this.#sent.splice(0), ...this.#waiting.splice(0).slice(this.#waitingFrom)])
+  }
+
+  /** @param {import('./cluster').Cluster} cluster */
+  async #open(cluster) {
+    const { host, tcpPort } = this.gateway
+    this.#use(net.connect({ host, port: tcpPort, noDelay: true, autoSelectFamily: true }))
+    const offer = JSON.parse(String(await this.#exchange(greeting(cluster))))
+    if (cluster.tls && !offer.tls_v1) throw new Error('the gateway offers no TLS, which a CA file needs')
+    if (offer.auth_required && !cluster.secret) throw new Refused('E_AUTH_FIRST the gateway needs a secret')
+    if (offer.tls_v1) {
+      const socket = this.#socket.removeAllListeners('data')
+      this.#use(tls.connect({ socket, host, servername: net.isIP(host) ? undefined : host, ...cluster.tls }))
+      await this.#exchange()
+    }
+    if (offer.auth_required) await this.#exchange(wire.auth(cluster.secretFor(this.#socket)))
+    this.creditMax = offer.max_rdy_count
+    this.jobTimeoutMs = offer.msg_timeout
+    this.hasOpened = true
+    this.#stalledMs = 0
+    this.#sendWaiting()
+  }
+
+  /** @param {net.Socket} socket */
+  #use(socket) {
+    this.#socket = socket
+    this.#frames = new FrameBuffer()
+    socket.on('data', (data) => this.#read(data))
+    socket.on('error', (error) => this.close(new Error(textOf(error))))
+    socket.on('close', () => this.close())
+  }
+
+  /** A step of the handshake. @param {Buffer} [command] @returns {Promise<Buffer>} */
+  #exchange(command) {
+    if (command) this.send(command)
+    return new Promise((resolve) => (this.#onHandshakeAnswer = resolve))
+  }
+
+  #tick() {
+    this.silentMs += TICK_MS
+    this.#stalledMs = this.#sent.length || !this.hasOpened ? this.#stalledMs + TICK_MS : 0
+    const limitMs = ATTEMPT_MS + (this.#sent[0]?.size ?? 0) / BYTES_PER_MS_MIN
+    if (this.#stalledMs > limitMs) this.close(new Error('no answer in time'))
+    else this.onTick()
+  }
+
+  #sendWaiting() {
+    this.#willSend = false
+    if (!this.hasOpened) return
+    const commands = []
+    const hasRoom = () => this.#sent.length < SENT_MAX && this.#sentBytes < SENT_BYTES_MAX
+    while (this.#waitingFrom < this.#waiting.length && hasRoom()) {
+      const request = this.#waiting[this.#waitingFrom++]
+      const command = request.encode()
+      request.size = command.length
+      request.timesSent += 1
+      commands.push(command)
+      this.#sent.push(request)
+      this.#sentBytes += request.size
+    }
+    // `shift` would move the whole of a long array each time.
+    if (this.#waitingFrom * 2 >= this.#waiting.length) {
+      this.#waiting = this.#waiting.slice(this.#waitingFrom)
+      this.#waitingFrom = 0
+    }
+    if (commands.length) this.send(commands.length === 1 ? commands[0] : Buffer.concat(commands))
+  }
+
+  /** @param {Buffer} data */
+  #read(data) {
+    this.silentMs = 0
+    this.#frames.consume(data)
+    for (let frame = this.#nextFrame(); frame; frame = this.#nextFrame()) {
+      const [kind, content] = frame
+      if (kind === wire.FRAME_TYPE_MESSAGE) this.onMessage(content)
+      else if (kind === wire.FRAME_TYPE_ERROR) this.#receiveError(String(content))
+      else if (String(content) === '_heartbeat_') this.send(wire.nop())
+      else if (this.hasOpened) this.#answer(null)
+      else this.#onHandshakeAnswer(content)
+    }
+    this.#sendWaiting()
+    if (this.isClosing) this.closeWhenAnswered()
+  }
+
+  /** @returns {[number, Buffer] | undefined} */
+  #nextFrame() {
+    const size = this.#frames.frameSize(0)
+    if (size < 8 || size > FRAME_BYTES_MAX) this.close(new Error("the server does not speak NSQ's protocol"))
+    return this.error ? undefined : this.#frames.nextFrame()
+  }
+
+  /** @param {string} text */
+  #receiveError(text) {
+    if (LATE_ANSWER.test(text)) {
+      this.onLateAnswer(text)
+    } else if (FULL_QUEUE.test(text)) {
+      this.#answer(new QueueFull(text))
+    } else if (REFUSAL.test(text)) {
+      this.#answer(new Refused(text))
+      this.close(new Refused(text))
+    } else {
+      this.close(new Error(text))
+    }
+  }
+
+  /** @param {Error | null} error */
+  #answer(error) {
+    const request = this.#sent.shift()
+    if (!request) return
+    this.#sentBytes -= request.size
+    this.#stalledMs = 0
+    this.confirmedAt = performance.now()
+    request.end(error)
   }
 }
 
-/** @param {Error} error */
-function classified(error) {
-  return REFUSAL.test(error.message) ? new Refused(error.message) : new Error(textOf(error))
+/**
+ * Leaves the heartbeats and the timeout of jobs to the gateway, so a handler may block as long as with nsqjs.
+ * @param {import('./cluster').Cluster} cluster
+ */
+function greeting(cluster) {
+  const settings = JSON.stringify({
+    client_id: hostname().split('.')[0],
+    hostname: hostname(),
+    user_agent: 'grapevine-node',
+    feature_negotiation: true,
+    precise_errors: true,
+    tls_v1: Boolean(cluster.tls || cluster.secret),
+  })
+  // nsqjs's `identify` refuses the keys that it does not know.
+  const size = Buffer.alloc(4)
+  size.writeUInt32BE(Buffer.byteLength(settings))
+  return Buffer.concat([Buffer.from(`${wire.MAGIC_V2}IDENTIFY\n`), size, Buffer.from(settings)])
 }
 
-module.exports = { Connection }
+module.exports = { TICK_MS, Connection, Request, failAll }

@@ -23,6 +23,10 @@ class Unavailable extends Error {
   name = 'Unavailable'
 }
 
+class QueueFull extends Unavailable {
+  name = 'QueueFull'
+}
+
 /** @param {unknown} error */
 function textOf(error) {
   // If a host has several addresses, Node has an error for each, and no message.
@@ -30,4 +34,4 @@ function textOf(error) {
   return error instanceof Error ? error.message : String(error)
 }
 
-module.exports = { Hopeless, Refused, RetryAfter, Unavailable, textOf }
+module.exports = { Hopeless, QueueFull, Refused, RetryAfter, Unavailable, textOf }

@@ -1,2 +1,3 @@
 // nsqjs has no types. Only the check of this package reads this file.
-declare module 'nsqjs'
+declare module 'nsqjs/lib/framebuffer'
+declare module 'nsqjs/lib/wire'

@@ -9,12 +9,15 @@ class Places {
     this.#free = count
   }
 
+  takeIfFree() {
+    if (this.#free === 0) return false
+    this.#free -= 1
+    return true
+  }
+
   /** Resolves to false if the signal is aborted first. @param {AbortSignal} signal @returns {Promise<boolean>} */
   async take(signal) {
-    if (this.#free > 0) {
-      this.#free -= 1
-      return true
-    }
+    if (this.takeIfFree()) return true
     return new Promise((resolve) => {
       const grant = () => resolve(true)
       this.#waiting.add(grant)

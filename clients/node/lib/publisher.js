@@ -1,9 +1,9 @@
 // Publishes, finds and cancels jobs.
-const { setTimeout: sleep } = require('node:timers/promises')
-const { RETRY_PAUSE_MS, Cluster, isName } = require('./cluster')
-const { Connection } = require('./connection')
-const { Refused, Unavailable, textOf } = require('./errors')
-const { HttpApi, Request } = require('./http-api')
+const { RETRY_PAUSE_MS, Cluster } = require('./cluster')
+const { publishCommand } = require('./command')
+const { Connection, Request, failAll } = require('./connection')
+const { Refused, Unavailable } = require('./errors')
+const { Call, HttpApi } = require('./http-api')
 
 /** @type {Record<string, 'running' | 'paused' | 'not_found' | undefined>} */
 const STATE_OF_CODE = { JOB_IS_RUNNING: 'running', TOPIC_IS_PAUSED: 'paused', JOB_NOT_FOUND: 'not_found' }
@@ -13,7 +13,7 @@ class Publisher {
   #http
   /** @type {Connection | null} */
   #connection = null
-  #next = 0
+  #current = 0
 
   /** @param {import('../types').ClusterOptions} options */
   constructor(options = {}) {
@@ -23,26 +23,16 @@ class Publisher {
 
   /** @type {import('../types').Publisher['publish']} */
   async publish(topic, body, options = {}) {
-    const command = publishCommand(topic, body, options)
-    const deadline = performance.now() + this.#cluster.retryMs
-    for (;;) {
-      const connection = this.#connect()
-      try {
-        return await connection.withinAttempt(connection.publish(command.topic, command.bodies, command.afterDelay))
-      } catch (error) {
-        if (error instanceof Refused) throw error
-        const failure = `${connection.gateway.name}: ${textOf(connection.error ?? error)}`
-        if (performance.now() > deadline) throw new Unavailable(failure)
-        this.#cluster.log(failure)
-      }
-      await sleep(RETRY_PAUSE_MS)
-    }
+    const request = new Request(publishCommand(topic, body, options), topic)
+    const connection = this.#connection ?? this.#connect(0)
+    connection.submit(request)
+    await request.answer
   }
 
   /** @type {import('../types').Publisher['find']} */
   async find(topic, channel, id) {
-    const request = new Request('/message/find', { topic, channel, job_id: id })
-    const answer = await this.#http.post(request, this.#cluster.retryMs)
+    const call = new Call('/message/find', { topic, channel, job_id: id })
+    const answer = await this.#http.post(call, this.#cluster.retryMs)
     const state = STATE_OF_CODE[answer.code]
     if (state) return { state, attempts: 0, due: null }
     answer.check()
@@ -56,62 +46,74 @@ class Publisher {
 
   /** @type {import('../types').Publisher['cancel']} */
   async cancel(topic, channel, id) {
-    const request = new Request('/message/cancel', { topic, channel, job_id: id })
+    const call = new Call('/message/cancel', { topic, channel, job_id: id })
     let answer
     try {
-      answer = await this.#http.post(request, this.#cluster.retryMs)
+      answer = await this.#http.post(call, this.#cluster.retryMs)
     } catch (error) {
-      if (request.isInDoubt) return 'unknown'
+      if (call.isInDoubt) return 'unknown'
       throw error
     }
     const state = STATE_OF_CODE[answer.code]
-    if (state === 'not_found' && request.isInDoubt) return 'unknown'
+    if (state === 'not_found' && call.isInDoubt) return 'unknown'
     if (state) return state
     answer.check()
     return 'cancelled'
   }
 
   close() {
-    this.#connection?.close()
+    this.#connection?.closeWhenAnswered()
   }
 
-  #connect() {
-    if (!this.#connection || this.#connection.error) {
-      const { gateways } = this.#cluster
-      this.#connection = new Connection(this.#cluster, gateways[this.#next])
-      this.#next = (this.#next + 1) % gateways.length
+  /** @param {number} pauseMs */
+  #connect(pauseMs) {
+    const { gateways } = this.#cluster
+    const connection = new Connection(this.#cluster, gateways[this.#current], pauseMs)
+    connection.onClose = (error, unanswered) => {
+      this.#connection = null
+      if (!unanswered.length) return
+      if (error instanceof Refused && !connection.hasOpened) {
+        failAll(error, unanswered)
+      } else if (error instanceof Refused) {
+        // It was another job that the gateway has refused.
+        this.#repeat(unanswered, 0, connection)
+      } else {
+        this.#current = (this.#current + 1) % gateways.length
+        this.#repeat(this.#withoutExpired(connection, unanswered), RETRY_PAUSE_MS, connection)
+      }
     }
-    return this.#connection
+    this.#connection = connection
+    return connection
   }
-}
 
-/**
- * Refuses what it can, because a gateway's refusal closes the connection of all publishes.
- * @param {string} topic
- * @param {unknown} body
- * @param {import('../types').PublishOptions} options
- */
-function publishCommand(topic, body, { delayMs = 0, key = '', id = '' }) {
-  const bodies = (Array.isArray(body) ? body : [body]).map(bytesOf)
-  if (!isName(topic)) throw new Refused(`E_BAD_TOPIC "${topic}" is not a valid name`)
-  if (!bodies.length || bodies.some((bytes) => !bytes.length)) throw new Refused('E_BAD_MESSAGE the body is empty')
-  if (/[\x00-\x20]/.test(`${key}${id}`)) {
-    throw new Refused('E_INVALID a key or an id must have no space or control character')
+  /**
+   * Ends the publishes whose time is over. Returns the others, in the order for their next attempt.
+   * @param {Connection} failed
+   * @param {Request[]} unanswered
+   */
+  #withoutExpired(failed, unanswered) {
+    const failure = `${failed.gateway.name}: ${failed.error?.message}`
+    const expiredBefore = performance.now() - this.#cluster.retryMs
+    const remaining = []
+    for (const request of unanswered) {
+      // The wait behind publishes that were being confirmed does not count.
+      if (request.timesSent <= 1) request.waitsSince = Math.max(request.waitsSince, failed.confirmedAt)
+      if (request.waitsSince < expiredBefore) request.end(new Unavailable(failure))
+      else remaining.push(request)
+    }
+    if (remaining.length) this.#cluster.log(failure)
+    // The oldest publish may be the cause, so its topic lets the others go first.
+    const { topic } = unanswered[0]
+    return [...remaining.filter((it) => it.topic !== topic), ...remaining.filter((it) => it.topic === topic)]
   }
-  let words = ''
-  if (key !== '') words += ` key=${key}`
-  if (id !== '') words += ` id=${id}`
-  if (Array.isArray(body) && (words || delayMs > 0)) throw new Refused('E_INVALID a batch takes no options')
-  // nsqjs has no argument for the key and the id, but sends the last word of the line unchecked.
-  if (delayMs > 0) return { topic, bodies, afterDelay: `${Math.ceil(delayMs)}${words}` }
-  return { topic: topic + words, bodies, afterDelay: '' }
-}
 
-/** @param {unknown} body */
-function bytesOf(body) {
-  if (body === undefined || body === null) return ''
-  if (typeof body === 'string') return body
-  return body instanceof Uint8Array ? Buffer.from(body) : JSON.stringify(body)
+  /** @param {Request[]} requests @param {number} pauseMs @param {Connection} closed */
+  #repeat(requests, pauseMs, closed) {
+    if (!requests.length) return
+    const connection = this.#connect(pauseMs)
+    for (const request of requests) connection.submit(request)
+    if (closed.isClosing) connection.closeWhenAnswered()
+  }
 }
 
 module.exports = { Publisher }

@@ -8,59 +8,17 @@
 // next gateway from time to time.
 const { randomInt } = require('node:crypto')
 const { setTimeout: sleep } = require('node:timers/promises')
+const wire = require('nsqjs/lib/wire')
 const { Connection } = require('./connection')
 const { Refused, textOf } = require('./errors')
 const { HttpApi } = require('./http-api')
+const { Delivery, Link } = require('./link')
 
 const CHECK_INTERVAL_MS = 100
 const QUIET_MAX_MS = 2_000
 const STAY_MAX_MS = 30_000
 const PAUSE_AFTER_ALL_FAILED_MS = 1_000
 const CONNECTIONS_MAX = 16
-
-/**
- * A job that has arrived, and has not ended.
- * @typedef {{ message: any, controller: AbortController }} Delivery
- */
-
-// A subscribed connection, with the jobs that came on it.
-class Link {
-  /** @type {Set<Delivery>} */
-  jobs = new Set()
-  credit = 0
-  openedAt = performance.now()
-  isStopping = false
-
-  /** @param {Connection} connection */
-  constructor(connection) {
-    this.connection = connection
-  }
-
-  /** @param {number} credit */
-  setCredit(credit) {
-    if (credit === this.credit || this.isStopping) return
-    this.credit = credit
-    this.connection.setCredit(credit)
-  }
-
-  /** Aborts the job that the gateway's error names, or else all. @param {string} [error] */
-  abortJobs(error) {
-    for (const job of this.jobs) {
-      if (!error || error.includes(job.message.id)) job.controller.abort()
-    }
-  }
-
-  // Ends the deliveries, and tells the cluster that what follows is no crash.
-  stop() {
-    if (!this.isStopping) this.connection.announceStop()
-    this.isStopping = true
-  }
-
-  close() {
-    this.stop()
-    return this.connection.end()
-  }
-}
 
 class Subscription {
   #cluster
@@ -79,7 +37,7 @@ class Subscription {
   /**
    * @param {import('./cluster').Cluster} cluster
    * @param {{ topic: string, channel: string, concurrency: number }} queue
-   * @param {(job: Delivery) => Promise<void>} handle It must answer the message.
+   * @param {(job: Delivery) => Promise<void>} handle It must answer the job.
    */
   constructor(cluster, queue, handle) {
     this.#cluster = cluster
@@ -108,7 +66,7 @@ class Subscription {
         failures = 0
       } catch (error) {
         if (this.#isStopping) return
-        // Later, the cause may be one node's auth file, or an auth server that is down.
+        // Later, the cause may be one node's auth file.
         if (error instanceof Refused && !this.#links.length) throw error
         log(`${gateway.name}: ${textOf(error)}`)
         failures += 1
@@ -157,40 +115,31 @@ class Subscription {
 
   /** @param {import('./cluster').Gateway} gateway */
   async #addLink(gateway) {
-    const { log } = this.#cluster
-    const connection = new Connection(this.#cluster, gateway, this.#queue)
+    const connection = new Connection(this.#cluster, gateway)
     this.#opening = connection
-    await connection.withinAttempt(connection.opened)
+    await connection.request(wire.subscribe(this.#queue.topic, this.#queue.channel))
     this.#opening = null
 
-    const link = new Link(connection)
-    connection.onMessage = (message) => this.#receive(link, message)
-    connection.onLateAnswer = (text) => {
-      log(`${gateway.name}: ${text}`)
-      link.abortJobs(text)
-    }
-    connection.closed.then((error) => {
-      if (link.jobs.size && !link.isStopping) log(`${gateway.name}: ${error.message}`)
-      link.abortJobs()
-    })
+    const link = new Link(connection, this.#cluster.log)
+    connection.onMessage = (content) => this.#receive(link, new Delivery(connection, content))
     this.#links.push(link)
     this.#shareCredit()
   }
 
-  /** @param {Link} link @param {any} message */
-  async #receive(link, message) {
-    if (link.isStopping || link.connection.error) {
-      message.requeue(0, false)
+  /** @param {Link} link @param {Delivery} job */
+  async #receive(link, job) {
+    if (link.isStopping) {
+      job.requeue()
       return
     }
-    const job = { message, controller: new AbortController() }
     link.jobs.add(job)
     this.#quietSince = performance.now()
     this.#shareCredit()
     await this.#handle(job)
     link.jobs.delete(job)
-    // nsqjs writes the answer in the next tick, and it should come before a CLS.
-    process.nextTick(() => this.#shareCredit())
+    // Handlers that block, one after the other, leave no turn for a tick.
+    for (const each of this.#links) each.touchIfDue()
+    this.#shareCredit()
   }
 
   #shareCredit() {
@@ -205,7 +154,7 @@ class Subscription {
         this.#closing.add(closing)
       }
     }
-    newest.setCredit(Math.max(this.#queue.concurrency - countJobs(older), 0))
+    newest.setCredit(this.#queue.concurrency - countJobs(older))
     this.#links = [...older, newest]
   }
 }

@@ -1,18 +1,27 @@
 // Runs jobs.
 const { once } = require('node:events')
-const { setTimeout: sleep } = require('node:timers/promises')
+const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises')
+const { inspect } = require('node:util')
 const { Cluster, isName } = require('./cluster')
-const { Hopeless, RetryAfter, textOf } = require('./errors')
-const { HttpApi, Request } = require('./http-api')
+const { Hopeless, RetryAfter } = require('./errors')
+const { Call, HttpApi } = require('./http-api')
 const { Places } = require('./places')
 const { CHECK_INTERVAL_MS, Subscription } = require('./subscription')
 
-const TOUCH_INTERVAL_MS = 5_000
 const REJECT_MS = 15_000
 // For handlers to return after their jobs were aborted at a shutdown.
 const ABORT_MS = 1_000
+// Without a policy, a job that fails would otherwise come again at once. A longer backoff of the policy wins.
+const RETRY_DELAY_MIN_MS = 1_000
 
-/** @typedef {import('./subscription').Delivery} Delivery */
+/** @typedef {import('./link').Delivery} Delivery */
+
+/** Of the workers that run until a signal. Node warns of more than ten listeners. @type {Set<AbortController>} */
+const signalled = new Set()
+
+function stopAll() {
+  for (const controller of signalled) controller.abort()
+}
 
 class Worker {
   /**
@@ -34,12 +43,13 @@ class Worker {
 
   async run() {
     const controller = new AbortController()
-    const stop = () => controller.abort()
-    process.once('SIGTERM', stop).once('SIGINT', stop)
+    if (!signalled.size) process.on('SIGTERM', stopAll).on('SIGINT', stopAll)
+    signalled.add(controller)
     try {
       await this.runUntil(controller.signal)
     } finally {
-      process.off('SIGTERM', stop).off('SIGINT', stop)
+      signalled.delete(controller)
+      if (!signalled.size) process.off('SIGTERM', stopAll).off('SIGINT', stopAll)
     }
   }
 
@@ -69,12 +79,12 @@ class Run {
     this.subscription.stop()
     this.log('stopping')
     for (const job of this.subscription.jobs) {
-      if (!this.running.has(job)) job.controller.abort()
+      if (!this.running.has(job)) job.abort()
     }
     const late = await this.waitForJobs(this.worker.shutdownMs)
     if (late.length) this.log('some jobs are still running')
-    for (const job of late) job.controller.abort()
-    for (const job of await this.waitForJobs(ABORT_MS)) job.message.requeue(0, false)
+    for (const job of late) job.abort()
+    for (const job of await this.waitForJobs(ABORT_MS)) job.requeue()
     await this.subscription.close()
   }
 
@@ -87,64 +97,71 @@ class Run {
 
   /** @param {Delivery} job */
   async handle(job) {
-    const { message } = job
-    const { signal } = job.controller
-    const touching = setInterval(() => message.touch(), TOUCH_INTERVAL_MS)
-    signal.addEventListener('abort', () => clearInterval(touching))
-    const hasPlace = await this.places.take(signal)
-    if (hasPlace && !signal.aborted) {
+    const hasPlace = this.places.takeIfFree() || (await this.places.take(job.signal))
+    // With a turn of its own, a handler that blocks cannot hold up the answers of those before it.
+    await nextTurn()
+    if (hasPlace && !job.isAborted) {
       this.running.add(job)
       await this.workAndAnswer(job)
       this.running.delete(job)
     } else {
-      message.requeue(0, false)
+      job.requeue()
     }
-    clearInterval(touching)
     if (hasPlace) this.places.release()
   }
 
   /** @param {Delivery} job */
-  async workAndAnswer({ message, controller }) {
+  async workAndAnswer(job) {
     try {
-      await this.work(message, controller.signal)
       // A rejected job too keeps its credit until it is finished.
-      message.finish()
+      if (await this.work(job)) job.finish()
+      else job.requeue()
     } catch (error) {
-      const isDeferred = error instanceof RetryAfter
-      const outcome = isDeferred ? 'is deferred' : 'failed'
-      this.log(`${message.id} ${outcome} in attempt ${message.attempts}: ${textOf(error)}`)
-      // With 0, the channel's policy chooses the delay.
-      message.requeue(isDeferred ? Math.max(Math.ceil(error.delayMs), 0) : 0, false)
+      if (error instanceof RetryAfter) {
+        job.requeue(Math.max(Math.ceil(error.delayMs), 0))
+        this.log(`${job.id} is deferred in attempt ${job.attempt}: ${error.message}`)
+      } else {
+        job.requeue(RETRY_DELAY_MIN_MS)
+        this.log(`${job.id} failed in attempt ${job.attempt}: ${inspect(error, { depth: 0 })}`)
+      }
     }
   }
 
-  /** @param {any} message @param {AbortSignal} signal */
-  async work(message, signal) {
-    const { body, id, attempts } = message
+  /** Resolves to whether the job is to be finished. @param {Delivery} job */
+  async work(job) {
+    const { body, id, attempt } = job
+    const given = {
+      body,
+      id,
+      attempt,
+      get signal() {
+        return job.signal
+      },
+    }
     try {
-      await this.worker.handler(body, { body, id, attempt: attempts, signal })
+      await this.worker.handler(body, given)
     } catch (error) {
       if (!(error instanceof Hopeless)) throw error
-      await this.reject(message, error.message)
+      await this.reject(job, error.message)
       this.log(`${id} is rejected: ${error.message}`)
-      return
+      return true
     }
     // The handler may have returned early.
-    if (signal.aborted) throw new Error('it was aborted')
-    this.log(`${id} is done`)
+    this.log(job.isAborted ? `${id} was aborted in attempt ${attempt}` : `${id} is done`)
+    return !job.isAborted
   }
 
-  /** @param {any} message @param {string} reason */
-  async reject(message, reason) {
-    const request = new Request('/message/reject', {
+  /** @param {Delivery} job @param {string} reason */
+  async reject(job, reason) {
+    const call = new Call('/message/reject', {
       topic: this.worker.topic,
       channel: this.worker.channel,
-      id: message.id,
-      timestamp: String(message.timestamp),
+      id: job.id,
+      timestamp: String(job.timestamp),
       // A reason may have 1,024 bytes, and a character has up to four.
       reason: reason.slice(0, 256),
     })
-    const answer = await this.http.post(request, REJECT_MS)
+    const answer = await this.http.post(call, REJECT_MS)
     answer.check()
   }
 }

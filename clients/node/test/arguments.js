@@ -1,8 +1,10 @@
 // What needs no cluster. The behaviour is tested in tests/clients of the repository.
 const assert = require('node:assert/strict')
+const { Readable } = require('node:stream')
 const { test } = require('node:test')
 const { Publisher, Refused, Worker } = require('..')
 const { Cluster, Gateway } = require('../lib/cluster')
+const { publishCommand } = require('../lib/command')
 const { Places } = require('../lib/places')
 
 test('addresses', () => {
@@ -27,6 +29,20 @@ test('wrong arguments fail before a connection is opened', async () => {
   assert.throws(() => new Worker('topic', 'channel', () => {}, { concurrency: 0 }))
   assert.throws(() => new Worker('topic', 'two words', () => {}))
   await assert.rejects(new Publisher().publish('topic', ['one', 'two'], { id: 'both' }), Refused)
+})
+
+test('a body is sent as it was given, or refused', () => {
+  const bytes = new TextEncoder().encode('"é"')
+  const amidOthers = new DataView(new TextEncoder().encode('<"é">').buffer, 1, 4)
+  const bodies = ['"é"', bytes, bytes.buffer, amidOthers, { toJSON: () => 'é' }]
+  const commands = bodies.map((body) => publishCommand('t', body, {}))
+  bytes.fill(0)
+  for (const encode of commands) assert.equal(String(encode()), 'PUB t\n\0\0\0\x04"é"')
+
+  const lost = [new Blob(['x']), new Map([[1, 2]]), Promise.resolve('x'), Readable.from('x'), { file: bytes.buffer }]
+  for (const body of [...lost, { count: 1n }, () => 'x', '\ud800']) {
+    assert.throws(() => publishCommand('t', body, {}), Refused)
+  }
 })
 
 test('an aborted job gives up its turn', async () => {

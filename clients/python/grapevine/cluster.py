@@ -6,14 +6,17 @@ import re
 import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
+from ipaddress import ip_address
 from pathlib import Path
-from typing import Any
 
 log = logging.getLogger("grapevine")
 
 # Seconds for one attempt to connect or to publish, and between two attempts.
 ATTEMPT_TIME = 5.0
 RETRY_PAUSE = 0.5
+
+_NAME = re.compile(r"[.a-zA-Z0-9_-]+(#ephemeral)?")
 
 
 @dataclass(frozen=True)
@@ -32,19 +35,16 @@ class Gateway:
                 return cls(parts[1].strip("[]"), tcp_port, http_port)
         raise ValueError(f"the gateway {address!r} is not HOST, HOST:PORT or HOST:PORT:HTTP_PORT")
 
-    def address(self, port: int) -> str:
-        return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
-
     def __str__(self) -> str:
-        return self.address(self.tcp_port)
+        return f"[{self.host}]:{self.tcp_port}" if ":" in self.host else f"{self.host}:{self.tcp_port}"
 
 
 class Cluster:
     """The settings that publishers and workers share.
 
-    `gateways`, `ca_file` and `secret` default to the variables GATEWAYS, CA_FILE and SECRET_FILE. Without those, they
-    suit `grapevine cluster`. A `ca_file` turns TLS on, and `cert_file` and `key_file` are for mutual TLS.
-    `retry_time` is the seconds for which a publisher repeats a request.
+    `gateways`, `ca_file`, `secret` and `allow_unencrypted_secret` default to the variables GATEWAYS, CA_FILE,
+    SECRET_FILE and ALLOW_UNENCRYPTED_SECRET. Without those, they suit `grapevine cluster`. A `ca_file` demands TLS, and
+    `cert_file` and `key_file` are for mutual TLS. `retry_time` is the seconds for which a publisher repeats a request.
     """
 
     def __init__(
@@ -55,6 +55,7 @@ class Cluster:
         cert_file: str | None = None,
         key_file: str | None = None,
         secret: str | None = None,
+        allow_unencrypted_secret: bool = False,
         retry_time: float = 60,
     ) -> None:
         gateways = gateways or os.environ.get("GATEWAYS") or "127.0.0.1"
@@ -65,26 +66,33 @@ class Cluster:
         self.cert_file = cert_file
         self.key_file = key_file
         self.secret = secret or _read_secret()
+        self.allow_unencrypted_secret = allow_unencrypted_secret or os.environ.get("ALLOW_UNENCRYPTED_SECRET") == "1"
         self.retry_time = retry_time
 
-        self.tls = ssl.create_default_context(cafile=self.ca_file) if self.ca_file else None
+        if cert_file and not self.ca_file:
+            raise ValueError("cert_file needs a ca_file")
+        if self.ca_file:
+            self.tls = ssl.create_default_context(cafile=self.ca_file)
         if cert_file:
-            if self.tls is None:
-                raise ValueError("cert_file needs a ca_file")
             self.tls.load_cert_chain(cert_file, key_file)
 
-    def pynsq_options(self) -> dict[str, Any]:
-        """The arguments for TLS and the secret."""
-        # With its own ssl_version, pynsq does not check the host name in the certificate.
-        tls_options = {"ca_certs": self.ca_file, "ssl_version": ssl.PROTOCOL_TLS_CLIENT}
-        if self.cert_file:
-            tls_options |= {"certfile": self.cert_file, "keyfile": self.key_file}
-        return {"tls_v1": self.tls is not None, "tls_options": tls_options, "auth_secret": self.secret}
+    @cached_property
+    def tls(self) -> ssl.SSLContext:
+        """Without a CA file it has the system's CAs, which take long to read."""
+        return ssl.create_default_context()
+
+    def secret_for(self, peer: str, *, is_encrypted: bool) -> str:
+        """The secret for a gateway that asks for it, at the IP address `peer`."""
+        if not (is_encrypted or self.allow_unencrypted_secret or ip_address(peer).is_loopback):
+            raise ConnectionError(
+                "the gateway asks for the secret, but offers no TLS; ALLOW_UNENCRYPTED_SECRET=1 would send it anyway"
+            )
+        return self.secret or ""
 
 
 def is_name(text: str) -> bool:
     """Whether a topic or a channel may have this name. pynsq's own check lets a final newline pass."""
-    return len(text) <= 64 and re.fullmatch(r"[.a-zA-Z0-9_-]+(#ephemeral)?", text) is not None
+    return len(text) <= 64 and _NAME.fullmatch(text) is not None
 
 
 def _read_secret() -> str | None:

@@ -1,23 +1,30 @@
-"""The requests for which NSQ's protocol has no command: finding, cancelling and rejecting a job."""
+"""The requests for which NSQ's protocol has no command: finding, cancelling and rejecting a job.
 
-import asyncio
+They block. `http.client` follows no redirect and uses no proxy, and it tells which address it has reached.
+"""
+
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
-from typing import Any
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from typing import Any, TypeVar
 from urllib.parse import urlencode
 
-from tornado.httpclient import HTTPClientError
-from tornado.simple_httpclient import SimpleAsyncHTTPClient
+from .cluster import ATTEMPT_TIME, Cluster, Gateway
+from .errors import Refused
+from .rotation import Rotation
+from .threads import Threads
 
-from .cluster import ATTEMPT_TIME, RETRY_PAUSE, Cluster, Gateway, log
-from .errors import Refused, Unavailable
+T = TypeVar("T")
 
 # A gateway may search for a job for 20 s.
 REQUEST_TIME = 25.0
 PROBE_TIME = 2.0
+ANSWER_BYTES_MAX = 16 << 20
+
+_requesters = Threads(64)
 
 
 @dataclass
@@ -37,78 +44,91 @@ class Answer:
             raise Refused(str(self))
 
 
-class Request:
-    def __init__(self, path: str, query: Mapping[str, object]) -> None:
-        self.target = f"{path}?{urlencode(query)}"
-        # Whether an attempt has failed that a gateway may have carried out.
-        self.is_in_doubt = False
-        self.was_sent = False
-
-
 class HttpApi:
-    """Stays with one gateway until that fails."""
-
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-        self._current = 0
+        self.cluster = cluster
+        self.rotation = Rotation(cluster)
+        # What the answers of gateways have said.
+        self.with_tls = set(cluster.gateways if cluster.ca_file else ())
+        self.wanting_secret: set[Gateway] = set()
 
-    async def post(self, request: Request, seconds: float) -> Answer:
-        """Repeats the request until its status is below 500."""
-        deadline = time.monotonic() + seconds
-        while True:
-            index = self._current
-            gateway = self._cluster.gateways[index]
-            try:
-                answer = await self._post_once(gateway, request)
-                if answer.status < 500:
-                    return answer
-                failure = f"{gateway.address(gateway.http_port)}: {answer}"
-            except (OSError, HTTPClientError, ValueError) as error:
-                failure = f"{gateway.address(gateway.http_port)}: {error}"
-            request.is_in_doubt = request.was_sent
-            self._current = (index + 1) % len(self._cluster.gateways)
-            if time.monotonic() > deadline:
-                raise Unavailable(failure)
-            log.warning("%s", failure)
-            await asyncio.sleep(RETRY_PAUSE)
+    def connect(self, gateway: Gateway, seconds: float) -> HTTPConnection:
+        """If an old connection failed, nobody would know whether the gateway has got the request."""
+        connection = HTTPConnection(gateway.host, gateway.http_port, timeout=seconds)
+        if gateway in self.with_tls:
+            connection = HTTPSConnection(gateway.host, gateway.http_port, timeout=seconds, context=self.cluster.tls)
+        connection.connect()
+        return connection
 
     async def is_ready(self, gateway: Gateway) -> bool:
         """Whether a load balancer would send clients to this gateway."""
-        with closing(SimpleAsyncHTTPClient(force_instance=True)) as client:
+
+        def probe() -> bool:
             try:
-                await client.fetch(
-                    self._url(gateway, "/health/ready"),
-                    ssl_options=self._cluster.tls,
-                    request_timeout=PROBE_TIME,
-                    follow_redirects=False,
-                )
-            except (OSError, HTTPClientError):
+                with closing(self.connect(gateway, PROBE_TIME)) as connection:
+                    connection.request("GET", "/health/ready")
+                    return connection.getresponse().status == 200
+            except (OSError, HTTPException):
                 return False
-        return True
 
-    def _url(self, gateway: Gateway, target: str) -> str:
-        scheme = "https" if self._cluster.tls else "http"
-        return f"{scheme}://{gateway.address(gateway.http_port)}{target}"
+        return await _requesters.run(probe)
 
-    async def _post_once(self, gateway: Gateway, request: Request) -> Answer:
-        async def note_connection(_write: object) -> None:
-            request.was_sent = True
 
-        headers = {"Content-Length": "0"}
-        if self._cluster.secret:
-            headers["Authorization"] = f"Bearer {self._cluster.secret}"
-        # The shared client sends only ten requests at a time, so the application's own could hold this one up.
-        with closing(SimpleAsyncHTTPClient(force_instance=True)) as client:
-            response = await client.fetch(
-                self._url(gateway, request.target),
-                method="POST",
-                headers=headers,
-                body_producer=note_connection,
-                ssl_options=self._cluster.tls,
-                connect_timeout=ATTEMPT_TIME,
-                request_timeout=REQUEST_TIME,
-                follow_redirects=False,
-                raise_error=False,
-            )
-        is_json = response.body.startswith(b"{")
-        return Answer(response.code, json.loads(response.body) if is_json else {})
+class Call:
+    """One request, with its repetitions for up to `seconds`."""
+
+    def __init__(self, api: HttpApi, seconds: float) -> None:
+        # Whether an attempt has failed that a gateway may have carried out.
+        self.is_in_doubt = False
+        self._api = api
+        self._deadline = time.monotonic() + seconds
+
+    async def in_thread(self, function: Callable[..., T], *arguments: object) -> T:
+        """Runs a function whose first argument is this call."""
+        try:
+            return await _requesters.run(lambda: function(self, *arguments))
+        finally:
+            # A caller that was cancelled wants no repetitions.
+            self._deadline = 0
+
+    def post(self, path: str, query: Mapping[str, object]) -> Answer:
+        """Repeats the request until its status is below 500."""
+        target = f"{path}?{urlencode(query)}"
+        return self._api.rotation.repeat(
+            lambda gateway: self._attempt(gateway, target), lambda: time.monotonic() > self._deadline
+        )
+
+    def _attempt(self, gateway: Gateway, target: str) -> Answer:
+        """Sends the secret only after the gateway has asked for it, and with TLS if the gateway has that."""
+        api = self._api
+        has_tls, has_secret = gateway in api.with_tls, gateway in api.wanting_secret
+        answer = self._send(gateway, target, has_secret)
+        if api.cluster.secret and answer.code == "TLS_REQUIRED" and not has_tls:
+            api.with_tls.add(gateway)
+            return self._attempt(gateway, target)
+        if api.cluster.secret and answer.status == 401 and not has_secret:
+            api.wanting_secret.add(gateway)
+            return self._attempt(gateway, target)
+        return answer
+
+    def _send(self, gateway: Gateway, target: str, has_secret: bool) -> Answer:
+        cluster = self._api.cluster
+        with closing(self._api.connect(gateway, ATTEMPT_TIME)) as connection:
+            # A gateway that has TLS then says so, also where that is optional.
+            headers = {"X-NSQ-TLS": "required"} if cluster.secret else {}
+            if has_secret:
+                peer = connection.sock.getpeername()[0]
+                secret = cluster.secret_for(peer, is_encrypted=isinstance(connection, HTTPSConnection))
+                headers["Authorization"] = f"Bearer {secret}"
+            connection.sock.settimeout(REQUEST_TIME)
+            try:
+                connection.request("POST", target, headers=headers)
+                response = connection.getresponse()
+                body = response.read(ANSWER_BYTES_MAX)
+                answer = Answer(response.status, json.loads(body) if body.startswith(b"{") else {})
+                if answer.status >= 500:
+                    raise ConnectionError(str(answer))
+            except (OSError, HTTPException, json.JSONDecodeError) as error:
+                self.is_in_doubt = True
+                raise ConnectionError(str(error)) from error
+        return answer

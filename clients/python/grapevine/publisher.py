@@ -1,134 +1,101 @@
-"""Publishes, finds and cancels jobs."""
+"""Publishes, finds and cancels jobs in an event loop."""
 
 import asyncio
-import math
-import re
 import time
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from enum import StrEnum
 
-import nsq  # type: ignore[import-untyped]
-
-from .cluster import RETRY_PAUSE, Cluster, is_name, log
-from .connection import Connection
+from . import finding
+from .cluster import RETRY_PAUSE, Cluster, log
+from .connection import Connection, Request, fail_all
 from .errors import Refused, Unavailable
-from .http_api import HttpApi, Request
-
-
-class JobState(StrEnum):
-    WAITING = "waiting"
-    DEFERRED = "deferred"
-    RUNNING = "running"
-    # Its paused topic holds it back.
-    PAUSED = "paused"
-    # It is finished, cancelled or a dead letter, or was never published.
-    NOT_FOUND = "not_found"
-
-
-@dataclass(frozen=True)
-class JobStatus:
-    state: JobState
-    attempts: int = 0
-    # The end of its delay, or of its timeout if it is running.
-    due: datetime | None = None
-
-
-class CancelResult(StrEnum):
-    # It will not run.
-    CANCELLED = "cancelled"
-    RUNNING = "running"
-    PAUSED = "paused"
-    NOT_FOUND = "not_found"
-    # An attempt got no clear answer. It may have cancelled the job, or the job may have run or may still run.
-    UNKNOWN = "unknown"
-
-
-_STATE_OF_CODE = {"JOB_IS_RUNNING": "running", "TOPIC_IS_PAUSED": "paused", "JOB_NOT_FOUND": "not_found"}
+from .finding import CancelResult, JobStatus
+from .http_api import Call, HttpApi
+from .wire import Publish
 
 
 class Publisher:
-    """Stays with one gateway until that fails. The tasks of one event loop may share it."""
+    """Stays with one gateway until that fails. Tasks may share it, and each event loop gets its own connection."""
 
     def __init__(self, cluster: Cluster | None = None) -> None:
         self._cluster = cluster or Cluster()
         self._http = HttpApi(self._cluster)
-        self._connection: Connection | None = None
-        self._next = 0
+        self._connections: dict[asyncio.AbstractEventLoop, Connection] = {}
+        self._current = 0
 
-    async def publish(self, topic: str, body: bytes, *, delay: float = 0, key: str = "", id: str = "") -> None:
-        """Returns when the cluster has stored the job. Raises `Refused` at once, or `Unavailable` after `retry_time`.
+    async def publish(self, topic: str, body: bytes | str, *, delay: float = 0, key: str = "", id: str = "") -> None:
+        """Returns when the cluster has stored the job.
 
-        `delay` is in seconds. `key` is the ordering key, and `id` serves deduplication, `find` and `cancel`.
+        Raises `Refused` or `QueueFull` at once, or `Unavailable` after `retry_time`. `delay` is in seconds. `key` is
+        the ordering key, and `id` serves deduplication, `find` and `cancel`.
         """
-        command = _publish_command(topic, body, delay, key, id)
-        deadline = time.monotonic() + self._cluster.retry_time
-        while True:
-            connection = self._connect()
-            try:
-                return await connection.request(command)
-            except OSError as error:
-                if time.monotonic() > deadline:
-                    raise Unavailable(f"{connection.gateway}: {error}") from error
-                log.warning("%s: %s", connection.gateway, error)
-            await asyncio.sleep(RETRY_PAUSE)
+        command = Publish.of(topic, body, delay, key, id)
+        loop = asyncio.get_running_loop()
+        request = Request(command.encode, loop.create_future(), topic)
+        connection = self._connections.get(loop) or self._connect(loop, 0)
+        connection.submit(request)
+        await request.answer
 
     async def find(self, topic: str, channel: str, id: str) -> JobStatus:
         """Finds a job by the id with which it was published. The topic needs the policy `once`."""
-        request = Request("/message/find", {"topic": topic, "channel": channel, "job_id": id})
-        answer = await self._http.post(request, self._cluster.retry_time)
-        if answer.code in _STATE_OF_CODE:
-            return JobStatus(JobState(_STATE_OF_CODE[answer.code]))
-        answer.check()
-        job = answer.document["jobs"][0]
-        state = JobState.RUNNING if job["state"] == "in_flight" else JobState(job["state"])
-        due = datetime.fromtimestamp(job["due"] / 1e9, UTC) if job["due"] else None
-        return JobStatus(state, job["attempts"], due)
+        return await Call(self._http, self._cluster.retry_time).in_thread(finding.find, topic, channel, id)
 
     async def cancel(self, topic: str, channel: str, id: str) -> CancelResult:
         """Cancels a job that no worker has. `Unavailable` means that no gateway has got the request."""
-        request = Request("/message/cancel", {"topic": topic, "channel": channel, "job_id": id})
-        try:
-            answer = await self._http.post(request, self._cluster.retry_time)
-        except Unavailable:
-            if request.is_in_doubt:
-                return CancelResult.UNKNOWN
-            raise
-        if answer.code == "JOB_NOT_FOUND" and request.is_in_doubt:
-            return CancelResult.UNKNOWN
-        if answer.code in _STATE_OF_CODE:
-            return CancelResult(_STATE_OF_CODE[answer.code])
-        answer.check()
-        return CancelResult.CANCELLED
+        return await Call(self._http, self._cluster.retry_time).in_thread(finding.cancel, topic, channel, id)
 
     def close(self) -> None:
-        """Closes the connection. A later publish opens another."""
-        if self._connection is not None:
-            self._connection.close()
+        """Closes the connections when their publishes are answered. A later publish opens another."""
+        self._forget_closed_loops()
+        for loop, connection in list(self._connections.items()):
+            loop.call_soon_threadsafe(connection.close_when_answered)
 
-    def _connect(self) -> Connection:
-        if self._connection is None or self._connection.error is not None:
-            gateways = self._cluster.gateways
-            self._connection = Connection(self._cluster, gateways[self._next])
-            self._next = (self._next + 1) % len(gateways)
-        return self._connection
+    def _forget_closed_loops(self) -> None:
+        """A loop may be closed without cancelling its tasks."""
+        for loop in list(self._connections):
+            if loop.is_closed():
+                self._connections.pop(loop, None)
 
+    def _connect(self, loop: asyncio.AbstractEventLoop, pause: float) -> Connection:
+        self._forget_closed_loops()
+        index = self._current
+        connection = Connection(self._cluster, self._cluster.gateways[index], pause)
 
-def _publish_command(topic: str, body: bytes, delay: float, key: str, id: str) -> bytes:
-    """Refuses what it can, because a gateway's refusal closes the connection of all publishes."""
-    if not is_name(topic):
-        raise Refused(f"E_BAD_TOPIC {topic!r} is not a valid name")
-    if not body:
-        raise Refused("E_BAD_MESSAGE the body is empty")
-    if re.search(r"[\x00-\x20]", key + id):
-        raise Refused("E_INVALID a key or an id must have no space or control character")
-    words = [topic]
-    if delay > 0:
-        words.append(str(math.ceil(delay * 1000)))
-    if key:
-        words.append(f"key={key}")
-    if id:
-        words.append(f"id={id}")
-    # pynsq's `dpub` puts the delay last, where the key and the id must be.
-    command: bytes = nsq.pub(" ".join(words), body)
-    return b"D" + command if delay > 0 else command
+        def on_close(error: Exception, unanswered: list[Request]) -> None:
+            del self._connections[loop]
+            if not unanswered:
+                return
+            if isinstance(error, Refused) and not connection.has_opened:
+                fail_all(error, unanswered)
+            elif isinstance(error, Refused):
+                # It was another job that the gateway has refused.
+                self._repeat(loop, unanswered, 0)
+            else:
+                self._current = (index + 1) % len(self._cluster.gateways)
+                self._repeat(loop, self._without_expired(connection, unanswered), RETRY_PAUSE)
+
+        connection.on_close = on_close
+        self._connections[loop] = connection
+        return connection
+
+    def _without_expired(self, failed: Connection, unanswered: list[Request]) -> list[Request]:
+        """Ends the publishes whose time is over. Returns the others, in the order for their next attempt."""
+        failure = f"{failed.gateway}: {failed.error}"
+        expired_before = time.monotonic() - self._cluster.retry_time
+        remaining = []
+        for request in unanswered:
+            # The wait behind publishes that were being confirmed does not count.
+            if request.times_sent <= 1:
+                request.waits_since = max(request.waits_since, failed.confirmed_at)
+            if request.waits_since < expired_before:
+                request.end(Unavailable(failure))
+            else:
+                remaining.append(request)
+        if remaining:
+            log.warning("%s", failure)
+        # The oldest publish may be the cause, so its topic lets the others go first.
+        return sorted(remaining, key=lambda request: request.topic == unanswered[0].topic)
+
+    def _repeat(self, loop: asyncio.AbstractEventLoop, requests: list[Request], pause: float) -> None:
+        if requests:
+            connection = self._connect(loop, pause)
+            for request in requests:
+                connection.submit(request)

@@ -10,6 +10,7 @@ gateway from time to time.
 
 import asyncio
 import random
+import struct
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,7 +18,7 @@ from contextlib import suppress
 import nsq  # type: ignore[import-untyped]
 
 from .cluster import Cluster, Gateway, log
-from .connection import Connection
+from .connection import TICK, Connection, Request, fail_all
 from .errors import Refused
 from .http_api import HttpApi
 from .job import Job
@@ -27,8 +28,15 @@ CHECK_INTERVAL = 0.1
 QUIET_MAX = 2.0
 STAY_MAX = 30.0
 PAUSE_AFTER_ALL_FAILED = 1.0
+TOUCH_INTERVAL = 5.0
+SILENCE_MAX = 12.0
 
 CONNECTIONS_MAX = 16
+
+# No job has this id, so a gateway answers its touch with an error.
+PROBE_ID = "0" * 16
+# The timestamp, the attempts and the id.
+MESSAGE_HEAD = struct.Struct(">qH16s")
 
 
 class Link:
@@ -39,7 +47,12 @@ class Link:
         self.jobs: set[Job] = set()
         self.credit = 0
         self.opened_at = time.monotonic()
+        self._touched_at = self.opened_at
+        self._touch_interval = min(TOUCH_INTERVAL, connection.terms.job_timeout / 4)
         self._stopping: asyncio.Task[None] | None = None
+        connection.on_tick = self._tick
+        connection.on_late_answer = self._note_late_answer
+        connection.on_close = self._note_close
 
     @property
     def is_open(self) -> bool:
@@ -50,16 +63,16 @@ class Link:
         return self._stopping is not None
 
     def set_credit(self, credit: int) -> None:
-        credit = min(max(credit, 0), self.connection.credit_max)
+        credit = min(max(credit, 0), self.connection.terms.credit_max)
         if credit != self.credit and not self.is_stopping:
             self.credit = credit
             self.connection.send(nsq.ready(credit))
 
-    def abort_jobs(self, error: str | None = None) -> None:
-        """Aborts the job that the gateway's error names, or else all."""
-        for job in self.jobs:
-            if error is None or job.id in error:
-                job.aborted.set()
+    def touch_if_due(self) -> None:
+        if time.monotonic() - self._touched_at >= self._touch_interval:
+            self._touched_at = time.monotonic()
+            if touches := b"".join(nsq.touch(job.id) for job in self.jobs if not job.aborted.is_set()):
+                self.connection.send(touches)
 
     def stop(self) -> asyncio.Task[None]:
         """Ends the deliveries, and tells the cluster that what follows is no crash."""
@@ -76,12 +89,36 @@ class Link:
         stopping.add_done_callback(lambda _: self.connection.close())
         return stopping
 
+    def _tick(self) -> None:
+        self.touch_if_due()
+        # Heartbeats are too rare to tell whether a gateway hangs.
+        if SILENCE_MAX / 2 <= self.connection.silent_for < SILENCE_MAX / 2 + TICK:
+            self.connection.send(nsq.touch(PROBE_ID))
+        elif self.connection.silent_for > SILENCE_MAX:
+            self.connection.close(ConnectionError("the gateway has stopped answering"))
+
+    def _note_late_answer(self, error: str) -> None:
+        if PROBE_ID in error:
+            return
+        log.warning("%s: %s", self.connection.gateway, error)
+        for job in self.jobs:
+            if job.id in error:
+                job.aborted.set()
+
+    def _note_close(self, error: Exception, unanswered: list[Request]) -> None:
+        fail_all(error, unanswered)
+        if self.jobs and not self.is_stopping:
+            log.warning("%s: %s", self.connection.gateway, error)
+        for job in self.jobs:
+            job.aborted.set()
+
 
 class Subscription:
     def __init__(
         self, cluster: Cluster, topic: str, channel: str, concurrency: int, on_job: Callable[[Link, Job], None]
     ) -> None:
         self._cluster = cluster
+        self._http = HttpApi(cluster)
         self._subscribe = nsq.subscribe(topic, channel)
         self._concurrency = concurrency
         self._on_job = on_job
@@ -105,6 +142,9 @@ class Subscription:
     def release(self, link: Link, job: Job) -> None:
         """Frees the credit of a job that has ended."""
         link.jobs.remove(job)
+        # Handlers that block, one after the other, leave no turn for a tick.
+        for each in self._links:
+            each.touch_if_due()
         self._share_credit()
 
     def stop(self) -> None:
@@ -139,7 +179,7 @@ class Subscription:
         chosen = turns[0]
         if len(gateways) > 1:
             for index in turns:
-                if await HttpApi(self._cluster).is_ready(gateways[index]):
+                if await self._http.is_ready(gateways[index]):
                     chosen = index
                     break
         self._next = (chosen + 1) % len(gateways)
@@ -151,7 +191,7 @@ class Subscription:
         try:
             await connection.request(self._subscribe)
         except (OSError, Refused) as error:
-            # Later, the cause may be one node's auth file, or an auth server that is down.
+            # Later, the cause may be one node's auth file.
             if isinstance(error, Refused) and not self._links:
                 raise
             log.warning("%s: %s", gateway, error)
@@ -160,27 +200,21 @@ class Subscription:
             connection.close()
             raise
         link = Link(connection)
-        connection.on_message = lambda message: self._receive(link, message)
-        connection.on_late_answer = link.abort_jobs
-        connection.on_close = lambda error: self._note_close(link, error)
+        connection.on_message = lambda content: self._receive(link, content)
         self._links.append(link)
         self._share_credit()
         return True
 
-    def _receive(self, link: Link, message: nsq.Message) -> None:
-        if link.is_stopping or not link.is_open:
-            link.connection.send(nsq.requeue(message.id))
+    def _receive(self, link: Link, content: bytes) -> None:
+        timestamp, attempt, message_id = MESSAGE_HEAD.unpack_from(content)
+        if link.is_stopping:
+            link.connection.send(nsq.requeue(message_id))
             return
-        job = Job(message.body, message.id.decode(), message.attempts, message.timestamp)
+        job = Job(content[MESSAGE_HEAD.size :], message_id.decode(), attempt, timestamp)
         link.jobs.add(job)
         self._quiet_since = time.monotonic()
         self._share_credit()
         self._on_job(link, job)
-
-    def _note_close(self, link: Link, error: Exception) -> None:
-        if link.jobs and not link.is_stopping:
-            log.warning("%s: %s", link.connection.gateway, error)
-        link.abort_jobs()
 
     def _share_credit(self) -> None:
         *older, newest = self._links

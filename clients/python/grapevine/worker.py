@@ -4,31 +4,37 @@ import asyncio
 import inspect
 import math
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import cast
 
 import nsq  # type: ignore[import-untyped]
 
 from .cluster import Cluster, is_name, log
 from .errors import Hopeless, RetryAfter
-from .http_api import HttpApi, Request
+from .http_api import Call, HttpApi
 from .job import Job
 from .subscription import Link, Subscription
+from .threads import Threads
 
-Handler = Callable[[bytes], Awaitable[None]]
-JobHandler = Callable[[bytes, Job], Awaitable[None]]
+Handler = Callable[[bytes], object]
+JobHandler = Callable[[bytes, Job], object]
 
 # All in seconds.
-TOUCH_INTERVAL = 5
 REJECT_TIME = 15
 # For handlers to return after their jobs were aborted at a shutdown.
 ABORT_TIME = 1
+# Without a policy, a job that fails would otherwise come again at once. A longer backoff of the policy wins.
+RETRY_DELAY_MIN = 1
+
+# Of the workers that run until a signal. A loop has only one handler for each signal.
+_stop_events: set[asyncio.Event] = set()
 
 
 class Worker:
     """Calls `handler` for up to `concurrency` jobs at a time.
 
-    A handler gets the body. If it needs a second argument, that is the `Job`.
+    A handler gets the body. If it needs a second argument, that is the `Job`. One that is written with `async def` runs
+    in the event loop, and any other in one of the worker's threads.
 
     The job is finished if the handler returns, rejected if it raises `Hopeless`, and retried after other exceptions.
     At a stop, the running jobs have `shutdown_time` seconds.
@@ -56,15 +62,24 @@ class Worker:
         self.shutdown_time = shutdown_time
 
     async def run(self) -> None:
-        """Works until SIGTERM or SIGINT. It replaces the handlers of these signals."""
-        stopping = asyncio.Event()
+        """Works until SIGTERM or SIGINT, which stop all workers. It replaces the handlers of these signals."""
         for number in signal.SIGTERM, signal.SIGINT:
-            asyncio.get_running_loop().add_signal_handler(number, stopping.set)
-        await self.run_until(stopping)
+            asyncio.get_running_loop().add_signal_handler(number, _stop_all)
+        stopping = asyncio.Event()
+        _stop_events.add(stopping)
+        try:
+            await self.run_until(stopping)
+        finally:
+            _stop_events.remove(stopping)
 
     async def run_until(self, stopping: asyncio.Event) -> None:
         """Works until the event is set, which several workers may share. Raises `Refused` for a wrong secret."""
         await _Run(self).until(stopping)
+
+
+def _stop_all() -> None:
+    for stopping in _stop_events:
+        stopping.set()
 
 
 def _with_job(handler: Handler | JobHandler) -> JobHandler:
@@ -79,6 +94,10 @@ class _Run:
     def __init__(self, worker: Worker) -> None:
         self.worker = worker
         self.handler = _with_job(worker.handler)
+        if inspect.isgeneratorfunction(worker.handler) or inspect.isasyncgenfunction(worker.handler):
+            raise TypeError("a handler must not yield, because its body would never run")
+        self.is_async = inspect.iscoroutinefunction(worker.handler)
+        self.threads = Threads(worker.concurrency)
         self.http = HttpApi(worker.cluster)
         self.subscription = Subscription(worker.cluster, worker.topic, worker.channel, worker.concurrency, self.accept)
         # The credit is not enough: jobs may be on their way while it moves to another connection.
@@ -102,6 +121,7 @@ class _Run:
             for task in self.tasks.values():
                 task.cancel()
             await self.wait_for_jobs(ABORT_TIME)
+            self.threads.close()
             await self.subscription.close()
 
     async def let_jobs_end(self) -> None:
@@ -124,14 +144,12 @@ class _Run:
         self.tasks[job] = asyncio.create_task(self.handle(link, job))
 
     async def handle(self, link: Link, job: Job) -> None:
-        touching = asyncio.create_task(_keep_touching(link, job))
-        answer = nsq.requeue(job.id)
+        answer = None
         try:
             if await self.take_place(job):
                 answer = await self.work(job)
         finally:
-            touching.cancel()
-            link.connection.send(answer)
+            link.connection.send(answer or nsq.requeue(job.id))
             del self.tasks[job]
             if job in self.running:
                 self.running.remove(job)
@@ -155,14 +173,15 @@ class _Run:
         self.running.add(job)
         return not job.aborted.is_set()
 
-    async def work(self, job: Job) -> bytes:
-        """Returns the answer for the gateway."""
+    async def work(self, job: Job) -> bytes | None:
+        """Returns the answer for the gateway, or `None` to hand the job back."""
         try:
             try:
-                await self.handler(job.body, job)
+                await self.call_handler(job)
                 # The handler may have returned early.
                 if job.aborted.is_set():
-                    raise RuntimeError("it was aborted")
+                    log.warning("%s was aborted in attempt %d", job.id, job.attempt)
+                    return None
                 log.info("%s is done", job.id)
             except Hopeless as error:
                 await self.reject(job, str(error))
@@ -172,11 +191,22 @@ class _Run:
         except RetryAfter as error:
             log.info("%s is deferred in attempt %d: %s", job.id, job.attempt, error)
             answer = nsq.requeue(job.id, max(math.ceil(error.seconds * 1000), 0))
-        except Exception as error:
-            log.warning("%s failed in attempt %d: %s", job.id, job.attempt, error)
-            # The channel's policy chooses the delay.
-            answer = nsq.requeue(job.id)
+        except (Exception, SystemExit, asyncio.CancelledError) as error:
+            # A handler may also pass on the cancellation of another task.
+            if self.tasks[job].cancelling():
+                raise
+            log.warning("%s failed in attempt %d: %r", job.id, job.attempt, error, exc_info=error)
+            answer = nsq.requeue(job.id, RETRY_DELAY_MIN * 1000)
         return answer
+
+    async def call_handler(self, job: Job) -> None:
+        if self.is_async:
+            result = self.handler(job.body, job)
+        else:
+            result = await self.threads.run(lambda: self.handler(job.body, job))
+        # A lambda may return a coroutine too.
+        if inspect.isawaitable(result):
+            await result
 
     async def reject(self, job: Job, reason: str) -> None:
         query = {
@@ -187,13 +217,5 @@ class _Run:
             # A reason may have 1,024 bytes, and a character has up to four.
             "reason": reason[:256].encode(errors="replace"),
         }
-        answer = await self.http.post(Request("/message/reject", query), REJECT_TIME)
+        answer = await Call(self.http, REJECT_TIME).in_thread(Call.post, "/message/reject", query)
         answer.check()
-
-
-async def _keep_touching(link: Link, job: Job) -> None:
-    while True:
-        await asyncio.sleep(TOUCH_INTERVAL)
-        if job.aborted.is_set():
-            return
-        link.connection.send(nsq.touch(job.id))
