@@ -10,7 +10,8 @@ from typing import Any
 from harness.failures import Exited, Failure
 from harness.waiting import PATIENCE, wait_for
 
-LANGUAGES = ["go", "python", "node"]
+# `blocking` is Python with its `BlockingPublisher`.
+LANGUAGES = ["go", "python", "node", "blocking"]
 DRIVERS = Path(__file__).resolve().parent / "drivers"
 
 
@@ -20,18 +21,27 @@ def expect(found: object, wanted: object, what: str) -> None:
 
 
 class Application:
-    def __init__(self, language: str, installed: Path, stem: Path, topic: str, settings: Mapping[str, object]) -> None:
+    def __init__(
+        self,
+        language: str,
+        installed: Path,
+        stem: Path,
+        topic: str,
+        settings: Mapping[str, object],
+        variables: Mapping[str, str],
+    ) -> None:
         commands: dict[str, list[str | Path]] = {
             "go": [installed / "go/driver"],
             "python": [installed / "python/bin/python", "-B", DRIVERS / "driver.py"],
             "node": ["node", DRIVERS / "driver.js"],
+            "blocking": [installed / "python/bin/python", "-B", DRIVERS / "driver.py", "--blocking"],
         }
         self.topic = topic
         self.output = stem.with_suffix(".events")
         self.errors = stem.with_suffix(".log")
         self.call_count = 0
         self.worker = ""
-        env = {"PATH": os.environ["PATH"], "NODE_PATH": f"{installed}/node/node_modules"}
+        env = {"PATH": os.environ["PATH"], "NODE_PATH": f"{installed}/node/node_modules", **variables}
         with self.output.open("w") as output, self.errors.open("w") as errors:
             command = [*commands[language], json.dumps(settings)]
             self.process = subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=output, stderr=errors)

@@ -3,6 +3,7 @@
 import re
 import socket
 import threading
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -20,7 +21,7 @@ class Passage:
     def __init__(self, client: socket.socket, server: socket.socket) -> None:
         self.client = client
         self.server = server
-        self.sent = b""
+        self.sent = bytearray()
         self.is_open = True
         self.is_frozen = False
 
@@ -33,14 +34,16 @@ class Passage:
 class Proxy:
     """Like a balancer, it forwards each connection to the first target that accepts it."""
 
-    def __init__(self, targets: Sequence[Address]) -> None:
+    def __init__(self, targets: Sequence[Address], host: str = "127.0.0.1") -> None:
         self.targets = targets
         self.passages: list[Passage] = []
         # It is added to each positive RDY. A worker then gets surplus jobs, as when they cross a lower RDY.
         self.extra_credit = 0
         # So many connections are still to be cut when their first answer comes.
         self.answers_to_lose = 0
-        self.listener = socket.create_server(("127.0.0.1", 0))
+        # What a client can send, if that is limited.
+        self.bytes_per_second = 0
+        self.listener = socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
         self.port: int = self.listener.getsockname()[1]
         threading.Thread(target=self.accept, daemon=True).start()
 
@@ -66,6 +69,8 @@ class Proxy:
         with suppress(OSError):
             while data := passage.client.recv(1 << 16):
                 passage.sent += data
+                if self.bytes_per_second:
+                    time.sleep(len(data) / self.bytes_per_second)
                 data = re.sub(rb"RDY ([1-9]\d*)\n", lambda it: b"RDY %d\n" % (int(it[1]) + self.extra_credit), data)
                 if not passage.is_frozen:
                     passage.server.sendall(data)

@@ -1,14 +1,26 @@
 """The cases of a publisher."""
 
 import socket
+import subprocess
 import time
+from pathlib import Path
 
 from application import expect
 from harness.failures import Failure
+from proxy import Proxy
 from stage import Stage
 
 # A gateway that is off. Nothing listens there in the test's own network.
 OFF = "127.0.0.1:1"
+
+SIX = "fd00::5"
+NAMES = [("several", "127.0.0.21"), ("several", "127.0.0.22"), ("six", SIX)]
+
+
+def add_names(hosts: Path) -> None:
+    subprocess.run(["ip", "address", "add", SIX, "dev", "lo", "nodad"], check=True)
+    with hosts.open("a") as file:
+        file.writelines(f"{host} {name}\n" for name, host in NAMES)
 
 
 def each_attempt_has_a_time_limit(stage: Stage) -> None:
@@ -138,7 +150,53 @@ def a_cancellation_loses_its_answer(stage: Stage) -> None:
     expect(impatient.call("cancel", id="job"), "unknown", "a cancellation without any answer")
 
 
+def a_burst_over_a_slow_link_is_stored_once(stage: Stage) -> None:
+    stage.create()
+    application, tcp, _ = stage.start_behind_proxy()
+    # That takes longer than an attempt may be without an answer.
+    tcp.bytes_per_second = 1_000_000
+    application.publish("x" * 4000, count=2000)
+    stage.wait_for_counts(depth=2000)
+    expect(application.log(), [], "the log")
+
+
+def a_full_queue_disturbs_no_other_topic(stage: Stage) -> None:
+    stage.create("full-")
+    full = stage.topic
+    stage.create("other-")
+    application = stage.start()
+    # A limit is shared among the nodes.
+    application.wait_until("it is full", lambda: application.call("publish", topic=full, body="job") == "queue_full")
+    calls = [application.begin("publish", topic=topic, body="job") for topic in [full, stage.topic] * 50]
+    expect([application.result(call) for call in calls], ["queue_full", "ok"] * 50, "the publishes")
+    stage.wait_for_counts(depth=50)
+    expect(application.log(), [], "the log")
+
+
+def a_body_arrives_as_it_was_given(stage: Stage) -> None:
+    stage.create()
+    application = stage.start()
+    body = "\0\r\n é \U0001f347 " * 5000
+    application.publish(body)
+    application.work(concurrency=1)
+    expect(application.wait_for_starts(1) == [body], True, "whether the job is the same")
+
+
+def each_address_of_a_name_is_tried(stage: Stage) -> None:
+    stage.create("ids-")
+    for name, host in NAMES:
+        tcp, http = Proxy(stage.cluster.tcp, host), Proxy(stage.cluster.http, host)
+        application = stage.start([f"{name}:{tcp.port}:{http.port}"])
+        application.publish("job")
+        expect(application.call("cancel", id="none"), "not_found", f"the cancellation at {host}")
+        expect(application.log(), [], f"the log with {host}")
+
+
 CASES = [
+    a_burst_over_a_slow_link_is_stored_once,
+    a_full_queue_disturbs_no_other_topic,
+    a_body_arrives_as_it_was_given,
+    each_address_of_a_name_is_tried,
     each_attempt_has_a_time_limit,
     a_gateway_freezes_under_a_publisher,
     a_publisher_gives_up,

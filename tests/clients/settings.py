@@ -1,9 +1,10 @@
 """The cases of addresses, TLS and secrets. tests/examples has those of the environment's variables."""
 
-from application import LANGUAGES, expect
-from harness.node import Node
+import json
+
+from application import expect
 from installation import HOSTS
-from stage import Stage
+from stage import Page, Stage, gateway_of
 
 
 def the_defaults_suit_a_test_cluster(stage: Stage) -> None:
@@ -33,9 +34,6 @@ def a_wrong_secret_fails_at_once(stage: Stage) -> None:
 
 def mutual_tls_and_a_secret(stage: Stage) -> None:
     folder = stage.shared.folder
-    # The certificate has only the names of the secured nodes, so this one takes other ports of n1.
-    first_port = 5000 + 10 * LANGUAGES.index(stage.language)
-    ports = {kind: first_port + at for at, kind in enumerate(["tcp", "http", "https", "gateway-tcp", "gateway-http"])}
     flags = [
         f"-tls-cert={folder}/node.pem",
         f"-tls-key={folder}/node.key",
@@ -43,15 +41,11 @@ def mutual_tls_and_a_secret(stage: Stage) -> None:
         "-tls-client-auth-policy=require-verify",
         f"-auth-file={folder}/auth.toml",
         "-http-auth",
-        "-gossip-address=127.0.0.1:0",
-        "-lookup-http-address=127.0.0.1:0",
-        "-lookup-tcp-address=",
     ]
-    node = Node(stage.name, folder, [stage.shared.program, "nsqd"], HOSTS["n1"], ports, flags)
-    stage.callback(node.discard)
-    node.launch()
+    # The certificate has only the names of the secured nodes, so this one takes other ports of n1.
+    node = stage.start_node(HOSTS["n1"], *flags)
     application = stage.start(
-        [f"n1:{ports['gateway-tcp']}"],
+        [gateway_of(node, "n1")],
         ca_file=f"{folder}/ca.pem",
         cert_file=f"{folder}/node.pem",
         key_file=f"{folder}/node.key",
@@ -64,4 +58,27 @@ def mutual_tls_and_a_secret(stage: Stage) -> None:
     application.wait_until("the job is rejected", lambda: any("is rejected" in line for line in application.log()))
 
 
-CASES = [the_defaults_suit_a_test_cluster, a_wrong_secret_fails_at_once, mutual_tls_and_a_secret]
+def a_failing_auth_server_is_no_wrong_secret(stage: Stage) -> None:
+    is_down = True
+
+    def page() -> Page:
+        permit = {"topic": ".*", "channels": [".*"], "permissions": ["publish", "subscribe"]}
+        answer = json.dumps({"ttl": 600, "identity": "shop", "authorizations": [permit]})
+        return (503, {}, b"") if is_down else (200, {}, answer.encode())
+
+    node = stage.start_node("127.0.0.1", f"-auth-http-address=127.0.0.1:{stage.serve(page)}")
+    application = stage.start([gateway_of(node)], secret="right")
+    publish = application.begin("publish", body="job")
+    application.work(concurrency=1)
+    application.wait_until("it has failed often", lambda: "".join(application.log()).count("no auth server") >= 4)
+    is_down = False
+    expect(application.result(publish), "ok", "the publish")
+    expect(application.wait_for_starts(1), ["job"], "the started jobs")
+
+
+CASES = [
+    the_defaults_suit_a_test_cluster,
+    a_wrong_secret_fails_at_once,
+    mutual_tls_and_a_secret,
+    a_failing_auth_server_is_no_wrong_secret,
+]

@@ -1,17 +1,21 @@
 """What a case works with: the clusters that all cases share, and a topic of its own."""
 
+import itertools
 import json
 import subprocess
-from collections.abc import Sequence
+import threading
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
 from application import Application
 from harness.failures import Failure
+from harness.node import Node
 from harness.waiting import wait_for
-from harness.wire import Address, get_json, request
+from harness.wire import Access, Address, get_json, request, usual
 from proxy import Proxy
 
 # A case chooses among these by the beginning of its topic.
@@ -28,7 +32,19 @@ once = "10m"
 topic = "keys-*"
 channel = "work"
 in_order = true
+
+[[policy]]
+topic = "full-*"
+channel = "work"
+max_messages = 1
 """
+
+
+# Nothing else in the test's own network listens from here on.
+_ports = itertools.count(5000)
+
+# The status, the headers and the body of an answer.
+Page = tuple[int, Mapping[str, str], bytes]
 
 
 def split(address: str) -> Address:
@@ -59,6 +75,17 @@ class PlainCluster:
         self.process.wait()
 
 
+def own_node(name: str, program: Path, folder: Path, host: str, flags: Sequence[str], access: Access = usual) -> Node:
+    """A node with a gateway, on ports of its own."""
+    kinds = "tcp", "http", "https", "gateway-tcp", "gateway-http", "gossip", "lookup-http"
+    ports = {kind: next(_ports) for kind in kinds}
+    return Node(name, folder, [program, "nsqd"], host, ports, ["-lookup-tcp-address=", *flags], access)
+
+
+def gateway_of(node: Node, host: str = "127.0.0.1") -> str:
+    return f"{host}:{node.ports['gateway-tcp']}:{node.ports['gateway-http']}"
+
+
 @dataclass
 class Shared:
     program: Path
@@ -66,6 +93,8 @@ class Shared:
     # It has the logs, and the keys and secrets of the secured nodes n1, n2 and n3.
     folder: Path
     plain: PlainCluster
+    # By what they say about TLS, and by whether they want a secret.
+    guarded: dict[tuple[str, bool], Node]
 
 
 class Stage(ExitStack):
@@ -80,14 +109,16 @@ class Stage(ExitStack):
         self.topic = self.name[:50]
         self.started = 0
 
-    def start(self, gateways: Sequence[str] | None = None, **settings: object) -> Application:
+    def start(
+        self, gateways: Sequence[str] | None = None, variables: Mapping[str, str] | None = None, **settings: object
+    ) -> Application:
         """An application that knows all gateways, unless others are given. An empty list leaves the default."""
         gateways = self.cluster.gateways if gateways is None else gateways
         if gateways:
             settings["gateways"] = gateways
         self.started += 1
         stem = self.shared.folder / f"{self.name}-{self.started}"
-        application = Application(self.language, self.shared.installed, stem, self.topic, settings)
+        application = Application(self.language, self.shared.installed, stem, self.topic, settings, variables or {})
         self.callback(application.process.wait)
         self.callback(application.process.kill)
         return application
@@ -96,7 +127,38 @@ class Stage(ExitStack):
         """Also returns the proxies for NSQ's protocol and for HTTP."""
         tcp = Proxy(self.cluster.tcp)
         http = Proxy(self.cluster.http)
-        return self.start([f"127.0.0.1:{tcp.port}:{http.port}"], **settings), tcp, http
+        return self.start([f"127.0.0.1:{tcp.port}:{http.port}"], None, **settings), tcp, http
+
+    def start_node(self, host: str, *flags: str) -> Node:
+        """A node for this case alone. It does not wait until that answers."""
+        self.started += 1
+        node = own_node(f"{self.name}-{self.started}", self.shared.program, self.shared.folder, host, flags)
+        self.callback(node.discard)
+        node.launch()
+        return node
+
+    def serve(self, page: Callable[[], Page]) -> int:
+        """Returns the port of a web server that answers each request in this way."""
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                status, headers, body = page()
+                self.send_response(status)
+                for name, value in headers.items():
+                    self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(body)
+
+            def do_POST(self) -> None:
+                self.do_GET()
+
+            def log_message(self, *_: object) -> None:
+                pass
+
+        server = self.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.callback(server.shutdown)
+        return server.server_port
 
     def tell(self, path: str, body: bytes | None = None) -> None:
         """Repeats a request to the last node, which no case stops."""

@@ -9,7 +9,9 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import hosts
 import publishing
+import secrecy
 import settings
 import working
 from application import LANGUAGES
@@ -18,7 +20,9 @@ from harness.scripts import exit_on_sigterm, new_folder
 from installation import start_cluster
 from stage import POLICY, PlainCluster, Shared, Stage
 
-CASES = [*working.CASES, *publishing.CASES, *settings.CASES]
+CASES = [*hosts.CASES, *secrecy.CASES, *working.CASES, *publishing.CASES, *settings.CASES]
+# The language `blocking` has no worker of its own.
+WORKERS_CASES = [*hosts.CASES, *working.CASES]
 
 # Most of them wait for timers.
 CASES_AT_ONCE = 12
@@ -51,16 +55,21 @@ def main() -> int:
     folder = new_folder(None, "clients")
     secured = start_cluster(arguments.program, folder)
     (folder / "policy.toml").write_text(POLICY)
-    plain = PlainCluster(arguments.program, folder / "cluster.log", f"-policy-file={folder}/policy.toml")
-    shared = Shared(arguments.program, arguments.installed, folder, plain)
+    publishing.add_names(folder / "hosts")
+    flags = [f"-policy-file={folder}/policy.toml", "--", "-msg-timeout=20s"]
+    plain = PlainCluster(arguments.program, folder / "cluster.log", *flags)
+    guarded = secrecy.start_nodes(arguments.program, folder)
+    shared = Shared(arguments.program, arguments.installed, folder, plain, guarded)
+    rows = [(language, case) for case in cases for language in languages]
+    rows = [(language, case) for language, case in rows if language != "blocking" or case not in WORKERS_CASES]
     with ThreadPoolExecutor(CASES_AT_ONCE) as pool:
-        runs = [pool.submit(passes, shared, language, case) for case in cases for language in languages]
+        runs = [pool.submit(passes, shared, language, case) for language, case in rows]
         failed = [run.result() for run in runs].count(False)
     if failed:
         print(f"FAIL clients: {failed} of {len(runs)} cases\n  the logs are in {folder}")
         return 1
     plain.stop()
-    for node in secured:
+    for node in [*secured, *guarded.values()]:
         node.kill()
     shutil.rmtree(folder)
     print(f"all {len(runs)} cases passed")

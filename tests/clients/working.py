@@ -2,9 +2,7 @@
 
 import os
 import signal
-import threading
 import time
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 from application import Application, expect
@@ -32,8 +30,9 @@ def start_with_a_surplus_job(stage: Stage) -> tuple[Application, Proxy]:
 def a_job_is_touched_from_its_arrival(stage: Stage) -> None:
     application, tcp = start_with_a_surplus_job(stage)
     passage = tcp.passages[-1]
-    # The fifth round of touches comes after the timeout of 20 s.
-    application.wait_until("both jobs are touched five times", lambda: passage.sent.count(b"TOUCH") >= 10)
+    touch = f"TOUCH {application.events('started')[0]['id']}".encode()
+    # The fifth round of touches comes after the cluster's timeout of 20 s.
+    application.wait_until("the running job is touched five times", lambda: passage.sent.count(touch) >= 5)
     expect(stage.count("timeout_count"), 0, "the timeouts")
     (first,) = application.names("started")
     application.end(first)
@@ -204,38 +203,71 @@ def a_worker_moves_on_to_the_next_gateway(stage: Stage) -> None:
     expect(application.log(), [], "the log")
 
 
-def serve_probe(stage: Stage, status: int) -> int:
-    """Returns the port of a probe that always answers with this status."""
-
-    class Probe(BaseHTTPRequestHandler):
-        def do_GET(self) -> None:
-            self.send_response(status)
-            self.end_headers()
-
-        def log_message(self, *_: object) -> None:
-            pass
-
-    server = stage.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Probe))
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    stage.callback(server.shutdown)
-    return server.server_port
-
-
 def a_worker_avoids_a_gateway_that_is_not_ready(stage: Stage) -> None:
     stage.create()
     stage.publish("job")
     ready = Proxy(stage.cluster.tcp[:1])
     cut_off = Proxy(stage.cluster.tcp[1:2])
-    statuses = [(ready, 200), (cut_off, 503)]
-    application = stage.start([f"127.0.0.1:{proxy.port}:{serve_probe(stage, status)}" for proxy, status in statuses])
+    probes = [(ready, stage.serve(lambda: (200, {}, b""))), (cut_off, stage.serve(lambda: (503, {}, b"")))]
+    application = stage.start([f"127.0.0.1:{proxy.port}:{probe}" for proxy, probe in probes])
     # With a running job and a free place, it soon opens a second connection.
     application.work(concurrency=2)
     application.wait_until("it has connected twice", lambda: len(ready.passages + cut_off.passages) >= 2)
     expect(len(cut_off.passages), 0, "the connections to the gateway that is not ready")
 
 
+def a_mistake_costs_only_its_job(stage: Stage) -> None:
+    stage.create()
+    stage.publish("good", "odd")
+    application = stage.start()
+    application.work(concurrency=2)
+    application.wait_for_starts(2)
+    began = time.monotonic()
+    application.end("odd", "mistake")
+    application.wait_for_starts(3)
+    expect(time.monotonic() - began > 0.9, True, "whether the retry has waited")
+    application.end("odd")
+    application.end("good")
+    stage.wait_for_counts(depth=0, in_flight_count=0, deferred_count=0)
+    expect(sorted(application.names("started")), ["good", "odd", "odd"], "the started jobs")
+    kind = {"go": "runtime.boundsError", "python": "IndexError", "node": "TypeError"}[stage.language]
+    log = "".join(application.log())
+    expect([kind in log, "/drivers/" in log], [True, True], f"the type and the stack in {log}")
+
+
+def handlers_that_block_finish_their_jobs(stage: Stage) -> None:
+    stage.create()
+    # Together they take longer than the cluster's timeout of 20 s, and each takes more than 10 s.
+    stage.publish(*numbered(2))
+    application = stage.start()
+    application.begin("work_blocking", concurrency=2, delay=12)
+    application.wait_for_starts(2)
+    stage.wait_for_counts(depth=0, in_flight_count=0)
+    expect(sorted(application.names("started")), numbered(2), "the started jobs")
+
+
+def two_workers_stop_at_a_repeated_signal(stage: Stage) -> None:
+    application = stage.start()
+    workers = []
+    for job in "first", "second":
+        stage.create(job[0])
+        stage.publish(job)
+        workers.append(application.begin("work", topic=stage.topic, concurrency=1, shutdown_time=600))
+    application.wait_for_starts(2)
+    application.process.terminate()
+    application.wait_until("both are stopping", lambda: application.log().count("stopping") == 2)
+    application.process.terminate()
+    for job, worker in zip(["first", "second"], workers, strict=True):
+        application.end(job)
+        expect(application.result(worker), "ok", "the worker")
+    application.exit()
+    expect(sum(line.endswith("is done") for line in application.log()), 2, "the finished jobs")
+    stage.wait_for_counts(depth=0, in_flight_count=0)
+
+
 # The slow ones come first.
 CASES = [
+    handlers_that_block_finish_their_jobs,
     a_worker_moves_on_to_the_next_gateway,
     a_job_is_touched_from_its_arrival,
     a_gateway_freezes_under_a_worker,
@@ -247,4 +279,6 @@ CASES = [
     a_handler_fails_rejects_or_asks_for_a_delay,
     a_clean_stop_prints_no_error,
     the_time_to_shut_down_ends,
+    a_mistake_costs_only_its_job,
+    two_workers_stop_at_a_repeated_signal,
 ]

@@ -1,6 +1,6 @@
 // Calls the Node package as the test says. README.md has the commands and the events.
 const { createInterface } = require('node:readline')
-const { Hopeless, Publisher, Refused, RetryAfter, Unavailable, Worker } = require('grapevine-client')
+const { Hopeless, Publisher, QueueFull, Refused, RetryAfter, Unavailable, Worker } = require('grapevine-client')
 
 const settings = JSON.parse(process.argv[2])
 /** @type {import('grapevine-client').ClusterOptions} */
@@ -10,6 +10,7 @@ const cluster = {
   certFile: settings.cert_file,
   keyFile: settings.key_file,
   secret: settings.secret,
+  allowUnencryptedSecret: settings.allow_unencrypted_secret,
   retryMs: settings.retry_time && settings.retry_time * 1000,
 }
 const publisher = Object.keys(settings).length ? new Publisher(cluster) : new Publisher()
@@ -31,13 +32,16 @@ async function handleJob(body, job) {
   if (outcome === 'hopeless') throw new Hopeless('no such user')
   if (outcome === 'later') throw new RetryAfter(600_000)
   if (outcome === 'failed') throw new Error('it has failed')
+  if (outcome === 'mistake') JSON.parse('null').name
 }
 
 /** @param {any} command */
-async function call({ call, topic, body, delay = 0, key, id, concurrency, shutdown_time }) {
+async function call({ call, topic, body, count = 1, delay = 0, key, id, concurrency, shutdown_time }) {
   switch (call) {
     case 'publish':
-      await publisher.publish(topic, body, { delayMs: delay * 1000, key, id })
+      await Promise.all(
+        Array.from({ length: count }, () => publisher.publish(topic, body, { delayMs: delay * 1000, key, id })),
+      )
       break
     case 'find': {
       const status = await publisher.find(topic, 'work', id)
@@ -48,6 +52,14 @@ async function call({ call, topic, body, delay = 0, key, id, concurrency, shutdo
     case 'work_on_bodies':
       await new Worker(topic, 'work', async (body) => report('started', body.toString()), { concurrency: 1 }).run()
       break
+    case 'work_blocking': {
+      const block = (/** @type {Buffer} */ body) => {
+        report('started', body.toString())
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, delay * 1000)
+      }
+      await new Worker(topic, 'work', block, { ...cluster, concurrency }).run()
+      break
+    }
     case 'work':
       await new Worker(topic, 'work', handleJob, { ...cluster, concurrency, shutdownMs: shutdown_time * 1000 }).run()
   }
@@ -60,7 +72,8 @@ async function answer(command) {
     report('returned', command.name, { value: await call(command) })
   } catch (error) {
     if (!(error instanceof Refused || error instanceof Unavailable)) throw error
-    report('returned', command.name, { value: error.name.toLowerCase(), error: error.message })
+    const value = error instanceof QueueFull ? 'queue_full' : error.name.toLowerCase()
+    report('returned', command.name, { value, error: error.message })
   }
 }
 

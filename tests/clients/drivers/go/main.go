@@ -15,18 +15,19 @@ import (
 )
 
 type settings struct {
-	Gateways  []string
-	CAFile    string `json:"ca_file"`
-	CertFile  string `json:"cert_file"`
-	KeyFile   string `json:"key_file"`
-	Secret    string
-	RetryTime float64 `json:"retry_time"`
+	Gateways               []string
+	CAFile                 string `json:"ca_file"`
+	CertFile               string `json:"cert_file"`
+	KeyFile                string `json:"key_file"`
+	Secret                 string
+	AllowUnencryptedSecret bool    `json:"allow_unencrypted_secret"`
+	RetryTime              float64 `json:"retry_time"`
 }
 
 type command struct {
 	Call, Name, Topic, Body, Key, ID, Outcome string
 	Delay                                     float64
-	Concurrency                               int
+	Count, Concurrency                        int
 	ShutdownTime                              float64 `json:"shutdown_time"`
 }
 
@@ -66,6 +67,9 @@ func handleJob(ctx context.Context, job grapevine.Job) error {
 	report("started", name, fields{"id": job.ID, "attempt": job.Attempt})
 	select {
 	case outcome := <-ended:
+		if outcome == "mistake" {
+			fmt.Println(job.Body[len(job.Body)])
+		}
 		return errorOfOutcome[outcome]
 	case <-ctx.Done():
 		report("aborted", name, fields{})
@@ -73,15 +77,35 @@ func handleJob(ctx context.Context, job grapevine.Job) error {
 	}
 }
 
+func publishAtOnce(c command) error {
+	if c.Count == 0 {
+		c.Count = 1
+	}
+	body := []byte(c.Body)
+	options := grapevine.PublishOptions{Delay: seconds(c.Delay), Key: c.Key, ID: c.ID}
+	results := make(chan error, c.Count)
+	for i := 0; i < c.Count; i++ {
+		go func() {
+			if options == (grapevine.PublishOptions{}) {
+				results <- publisher.Publish(c.Topic, body)
+			} else {
+				results <- publisher.PublishWith(context.Background(), c.Topic, body, options)
+			}
+		}()
+	}
+	for i := 0; i < c.Count; i++ {
+		if err := <-results; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func call(c command) (any, error) {
 	ctx := context.Background()
 	switch c.Call {
 	case "publish":
-		options := grapevine.PublishOptions{Delay: seconds(c.Delay), Key: c.Key, ID: c.ID}
-		if options == (grapevine.PublishOptions{}) {
-			return "ok", publisher.Publish(c.Topic, []byte(c.Body))
-		}
-		return "ok", publisher.PublishWith(ctx, c.Topic, []byte(c.Body), options)
+		return "ok", publishAtOnce(c)
 	case "find":
 		status, err := publisher.Find(ctx, c.Topic, "work", c.ID)
 		found := fields{"state": status.State, "attempts": status.Attempts, "due": 0}
@@ -102,6 +126,12 @@ func call(c command) (any, error) {
 			ShutdownTime: seconds(c.ShutdownTime),
 			Cluster:      cluster,
 		}
+		if c.Call == "work_blocking" {
+			worker.Handler = func(_ context.Context, job grapevine.Job) error {
+				defer time.Sleep(seconds(c.Delay))
+				return handleBody(job.Body)
+			}
+		}
 		return "ok", worker.Run()
 	}
 }
@@ -114,6 +144,8 @@ func answer(c command) {
 		report("returned", c.Name, fields{"value": value})
 	case errors.As(err, &refused):
 		report("returned", c.Name, fields{"value": "refused", "error": err.Error()})
+	case errors.Is(err, grapevine.ErrQueueFull):
+		report("returned", c.Name, fields{"value": "queue_full"})
 	case errors.Is(err, grapevine.ErrUnavailable):
 		report("returned", c.Name, fields{"value": "unavailable", "error": err.Error()})
 	default:
@@ -129,12 +161,13 @@ func main() {
 		log.Fatal(err)
 	}
 	cluster = grapevine.Cluster{
-		Gateways:  s.Gateways,
-		CAFile:    s.CAFile,
-		CertFile:  s.CertFile,
-		KeyFile:   s.KeyFile,
-		Secret:    s.Secret,
-		RetryTime: seconds(s.RetryTime),
+		Gateways:               s.Gateways,
+		CAFile:                 s.CAFile,
+		CertFile:               s.CertFile,
+		KeyFile:                s.KeyFile,
+		Secret:                 s.Secret,
+		AllowUnencryptedSecret: s.AllowUnencryptedSecret,
+		RetryTime:              seconds(s.RetryTime),
 	}
 	if publisher, err = cluster.NewPublisher(); err != nil {
 		log.Fatal(err)
