@@ -135,7 +135,7 @@ impl World<'_> {
 
         let is_judged = self.judges_lookups(b, self.now.saturating_sub(nanos(timeout)));
         let Some(connection) = b.lookup_consumers.connections.get_mut(&key) else { return };
-        // A replay takes messages back at any node, which frees their credits as it does without legs.
+        // A replay takes messages back, which frees their credits as it does without legs.
         let is_taken_back = |number| b.replays.interrupts(number, own.channel);
         connection.held.retain(|&(number, until)| until > self.now && !is_taken_back(number));
         let held = connection.held.len() as u64 + 1;
