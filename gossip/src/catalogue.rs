@@ -265,7 +265,7 @@ impl Catalogue {
                 sometimes!("detached_section_kept");
                 self.creations.note_return();
             }
-            self.creations.note_newcomer(epoch);
+            self.creations.note_newcomer(owner, epoch);
             self.changing(
                 owner,
                 |_| Affected::All,

@@ -8,7 +8,7 @@
 //! | The node hears of it | The channel is |
 //! |---|---|
 //! | at once, while lookups have listed it for the topic for some seconds | left alone |
-//! | late, or with the first state of its owner's process | missed |
+//! | late, or with or just after the first state of its owner's process | missed |
 //! | before, or just after, lookups list it for the topic | missed |
 //! | just before or after a member returns, or others take it for dead | missed |
 //!
@@ -43,6 +43,9 @@ const SAME_SUBSCRIPTION_NS: i64 = 1_000_000_000;
 
 /// How long a change of this node may take to reach a lookup, and a subscription to come back.
 const FOUND_AFTER: Duration = Duration::from_secs(3);
+
+/// How long a subscription may follow a lookup that a new member has answered with itself alone.
+const NEWCOMER_FOR: Duration = Duration::from_secs(1);
 
 /// How long after its first contact this node may still get the channels of the cluster.
 const FIRST_CONTACT_TAKES: Duration = Duration::from_secs(10);
@@ -87,6 +90,7 @@ impl MissedChannel {
 /// A time of creation that is new to this node.
 #[derive(Debug)]
 struct Arrival {
+    owner: NodeId,
     name: Key,
     created_at: i64,
     /// Whether it came with the first state of a process, which may have been out of reach.
@@ -118,8 +122,10 @@ pub(super) struct Creations {
     /// Whether contact has been restored since the last review, and when it last was.
     has_returned: bool,
     returned_at: Option<Moment>,
-    /// The lowest epoch among the members that have come up since the last review.
-    oldest_newcomer: Option<u64>,
+    /// The members that have come up since the last review, with their epochs.
+    unreviewed_newcomers: BTreeMap<NodeId, u64>,
+    /// When each of the newest members has come up.
+    newcomers: BTreeMap<NodeId, Moment>,
     /// When this process first had its cluster. `None` while it looks for that.
     joined_at: Option<Moment>,
     swept_at: Option<Moment>,
@@ -140,16 +146,19 @@ impl Creations {
     }
 
     /// Notes a member that has come up in `epoch`.
-    pub(super) fn note_newcomer(&mut self, epoch: u64) {
-        self.oldest_newcomer = Some(self.oldest_newcomer.map_or(epoch, |it| it.min(epoch)));
+    pub(super) fn note_newcomer(&mut self, member: NodeId, epoch: u64) {
+        self.unreviewed_newcomers.insert(member, epoch);
     }
 
-    /// Whether a new member has run for a while, as one does that has started beyond a partition.
-    fn take_late_newcomer(&mut self, now: ClusterTime) -> bool {
+    /// Returns whether a new member has run for a while, as one does that has started beyond a
+    /// partition.
+    fn review_newcomers(&mut self, now: ClusterTime) -> bool {
+        let unreviewed = std::mem::take(&mut self.unreviewed_newcomers);
+        self.newcomers.extend(unreviewed.keys().map(|member| (*member, now.at)));
         // An epoch is at least the time of its start, in milliseconds.
         let now_ms = u64::try_from(now.wall_ns / 1_000_000).unwrap_or(0);
-        let age = |epoch| Duration::from_millis(now_ms.saturating_sub(epoch));
-        self.oldest_newcomer.take().is_some_and(|epoch| age(epoch) > FOUND_AFTER)
+        let age = |epoch: &u64| Duration::from_millis(now_ms.saturating_sub(*epoch));
+        unreviewed.values().any(|epoch| age(epoch) > FOUND_AFTER)
     }
 
     /// Counts the channels of the last seconds as missed, because contact has just been restored. A
@@ -336,8 +345,11 @@ impl Catalogue {
             } else {
                 times.may_hide(&name, created_at)
             };
-            if is_in_doubt || times.is_new(&name, created_at) {
-                arrivals.push(Arrival { name, created_at, is_in_first_state });
+            if is_in_doubt
+                || times.may_hide_gap(&name, created_at)
+                || times.is_new(&name, created_at)
+            {
+                arrivals.push(Arrival { owner, name, created_at, is_in_first_state });
             }
         }
     }
@@ -345,7 +357,7 @@ impl Catalogue {
     /// Judges the times that have arrived.
     pub(crate) fn review_arrivals(&mut self, now: ClusterTime) {
         let has_returned = std::mem::take(&mut self.creations.has_returned);
-        if self.creations.take_late_newcomer(now) || has_returned {
+        if self.creations.review_newcomers(now) || has_returned {
             self.creations.returned_at = Some(now.at);
             self.creations.judge_again(now.at);
         }
@@ -369,8 +381,10 @@ impl Catalogue {
         let topic = &arrival.name.topic;
         let is_listed = self.own.get(&Key::new(ProducerId::NSQD, topic, "")).is_some();
         let is_late = now.wall_ns.saturating_sub(arrival.created_at) > LATE_AFTER_NS;
+        let came_up_at = self.creations.newcomers.get(&arrival.owner);
         is_late
             || arrival.is_in_first_state
+            || came_up_at.is_some_and(|at| now.at.since(*at) < NEWCOMER_FOR)
             || !is_listed
             || !self.creations.is_found(topic, now.at)
     }
@@ -379,6 +393,7 @@ impl Catalogue {
     pub(crate) fn collect_creations(&mut self, now: ClusterTime) {
         let creations = &mut self.creations;
         creations.left_alone.retain(|_, (_, at)| now.at.since(*at) < FOUND_AFTER);
+        creations.newcomers.retain(|_, at| now.at.since(*at) < NEWCOMER_FOR);
         creations.new_topics.retain(|_, at| now.at.since(*at) < FOUND_AFTER);
         if creations.joined_at.is_some_and(|at| now.at.since(at) >= FIRST_CONTACT_TAKES) {
             creations.times.forget_created_alone();

@@ -184,6 +184,32 @@ fn a_channel_is_missed_if_a_member_comes_that_has_started_beyond_a_partition() {
 }
 
 #[test]
+fn a_channel_is_missed_if_it_follows_the_first_state_of_a_new_member() {
+    let mut node = Node::settled();
+    let epoch = u64::try_from(node.now.wall_ns / 1_000_000).unwrap();
+    for (wait, channel, missed) in [(0, "early", &["early"][..]), (2, "shard", &NONE)] {
+        node.catalogue.creations.note_newcomer(OTHER, epoch);
+        node.catalogue.review_arrivals(node.now);
+        node.wait(wait);
+        node.hear_at_once(channel);
+        assert_eq!(node.take_missed(), missed);
+    }
+}
+
+#[test]
+fn a_late_time_between_those_of_a_shard_is_missed_also_after_a_subscription() {
+    let mut node = Node::settled();
+    let first = node.hear_at_once("c");
+    node.hear_of("c", Some(first + SECOND / 2));
+    node.wait(5);
+    node.subscribe("c");
+    assert_eq!(node.take_missed(), NONE);
+
+    node.hear_of("c", Some(first + SECOND / 4));
+    assert_eq!(node.take_missed(), ["c"]);
+}
+
+#[test]
 fn a_late_time_between_those_of_a_shard_is_missed() {
     let mut node = Node::settled();
     let first = node.hear_at_once("c");

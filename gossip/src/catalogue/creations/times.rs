@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::is_valid_name;
 
+use super::SAME_SUBSCRIPTION_NS;
 use crate::node_state::{Key, Name, ProducerId};
 
 /// Most channels with an entry. Beyond that, a node may take a channel again after each start.
@@ -63,6 +64,10 @@ impl ChannelTimes {
     fn last(self) -> i64 {
         self.cleared_at.max(self.judged.map_or(0, |judged| judged.last))
     }
+
+    fn encloses(self, time: i64) -> bool {
+        self.judged.is_some_and(|judged| judged.first < time && time < judged.last)
+    }
 }
 
 /// See the [module](self).
@@ -99,9 +104,15 @@ impl CreationTimes {
     /// Whether a time only lies between those for which this node has left a channel alone. It may
     /// be that of another consumer, if the clocks differ.
     pub(super) fn may_hide(&self, name: &Key, time: i64) -> bool {
-        let left_alone = self.channels.get(name).filter(|known| known.is_left_alone);
-        let judged = left_alone.and_then(|known| known.judged);
-        judged.is_some_and(|judged| judged.first < time && time < judged.last)
+        self.channels.get(name).is_some_and(|known| known.is_left_alone && known.encloses(time))
+    }
+
+    /// The same if a later subscription has brought the channel, but not the messages since then.
+    pub(super) fn may_hide_gap(&self, name: &Key, time: i64) -> bool {
+        self.channels.get(name).is_some_and(|known| {
+            let gap = known.lacks_before.map_or(0, |end| end.saturating_sub(time));
+            gap > SAME_SUBSCRIPTION_NS && known.encloses(time)
+        })
     }
 
     pub(super) fn set_own(&mut self, name: &Key, time: Option<i64>) {
