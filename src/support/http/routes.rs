@@ -318,7 +318,7 @@ impl Api {
     /// The same if TLS is optional: only a request whose `tls_header` says `required` is refused.
     #[must_use]
     pub const fn offering_tls(mut self, own_port: u16, tls_header: &'static str) -> Self {
-        self.tls = Some(TlsRequirement::OfferedAtSamePort { port: own_port, header: tls_header });
+        self.tls = Some(TlsRequirement::Optional { port: own_port, header: tls_header });
         self
     }
 

@@ -15,18 +15,18 @@ pub(crate) enum TlsRequirement {
     /// At this very port. A client asks whether that is so with the `header`.
     AtSamePort { port: u16, header: &'static str },
     /// The same, but only for a client whose `header` says `required`.
-    OfferedAtSamePort { port: u16, header: &'static str },
+    Optional { port: u16, header: &'static str },
 }
 
 impl TlsRequirement {
     /// Whether it holds for every client, and not only for those that ask for it.
     pub(crate) const fn is_general(self) -> bool {
-        !matches!(self, Self::OfferedAtSamePort { .. })
+        !matches!(self, Self::Optional { .. })
     }
 
     /// Whether it holds for the client of a request.
     pub(crate) fn concerns(self, headers: &HeaderMap) -> bool {
-        let Self::OfferedAtSamePort { header, .. } = self else { return true };
+        let Self::Optional { header, .. } = self else { return true };
         headers.get(header).is_some_and(|need| need == "required")
     }
 
@@ -38,7 +38,7 @@ impl TlsRequirement {
             Self::AtSamePort { header, .. } => {
                 (is_probe || is_lookup) && !headers.contains_key(header)
             }
-            Self::OfferedAtSamePort { .. } => false,
+            Self::Optional { .. } => false,
         }
     }
 
@@ -47,7 +47,7 @@ impl TlsRequirement {
         let port = match self {
             Self::AtOtherPort(port) => port,
             // A load balancer may have translated the port.
-            Self::AtSamePort { port, .. } | Self::OfferedAtSamePort { port, .. } => {
+            Self::AtSamePort { port, .. } | Self::Optional { port, .. } => {
                 asked_port(headers).unwrap_or(port)
             }
         };
