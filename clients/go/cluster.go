@@ -105,7 +105,7 @@ func (s *settings) checkWayOfSecret(socket net.Conn) error {
 	if isEncrypted || s.allowsUnencryptedSecret || socket.RemoteAddr().(*net.TCPAddr).IP.IsLoopback() {
 		return nil
 	}
-	return errors.New("the gateway asks for the secret, but offers no TLS; ALLOW_UNENCRYPTED_SECRET=1 would send it anyway")
+	return errors.New("the gateway wants the secret but offers no TLS; ALLOW_UNENCRYPTED_SECRET=1 would send it anyway")
 }
 
 func (c Cluster) readTLS() (*tls.Config, error) {

@@ -11,6 +11,9 @@ import (
 	"github.com/nsqio/go-nsq"
 )
 
+// A gateway closes the connection at a line of 16 KiB, and does not say why.
+const keyAndIDBytesMax = 16_000
+
 // A Publisher publishes, finds and cancels jobs. It stays with one gateway until that fails. Goroutines may share it.
 type Publisher struct {
 	settings *settings
@@ -160,6 +163,9 @@ func publishCommand(topic string, body []byte, options PublishOptions) (*nsq.Com
 	}
 	if strings.IndexFunc(options.Key+options.ID, func(r rune) bool { return r <= ' ' }) >= 0 {
 		return nil, Refused("E_INVALID a key or an id must have no space or control character")
+	}
+	if len(options.Key)+len(options.ID) > keyAndIDBytesMax {
+		return nil, Refused("E_INVALID the key or the id is too long")
 	}
 	command := nsq.Publish(topic, body)
 	if options.Delay > 0 {

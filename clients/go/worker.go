@@ -170,8 +170,7 @@ var errAborted = errors.New("it was aborted")
 
 func (r *run) work(job *delivery) error {
 	err := r.callHandler(job)
-	var reason Hopeless
-	if errors.As(err, &reason) {
+	if reason, ok := err.(Hopeless); ok {
 		return r.reject(job, string(reason))
 	}
 	if err != nil {
@@ -185,6 +184,7 @@ func (r *run) work(job *delivery) error {
 	return nil
 }
 
+// callHandler turns a panic into an error, and unwraps Hopeless and RetryAfter.
 func (r *run) callHandler(job *delivery) (err error) {
 	hasReturned := false
 	defer func() {
@@ -195,6 +195,15 @@ func (r *run) callHandler(job *delivery) (err error) {
 	}()
 	message := job.message
 	err = r.Handler(job.ctx, Job{Body: message.Body, ID: string(message.ID[:]), Attempt: int(message.Attempts)})
+	// The methods of an error are the application's too, and those of a nil pointer may panic.
+	var reason Hopeless
+	var delay RetryAfter
+	switch {
+	case errors.As(err, &reason):
+		err = reason
+	case errors.As(err, &delay):
+		err = delay
+	}
 	hasReturned = true
 	return err
 }

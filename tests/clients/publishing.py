@@ -78,6 +78,7 @@ def a_malformed_job_fails_at_once(stage: Stage) -> None:
     expect(application.call("publish", body="job", topic="line\n"), "refused", "a topic with a newline")
     expect(application.call("publish", body="job", key="two words"), "refused", "a key with a space")
     expect(application.call("publish", body="job", id="two\nlines"), "refused", "an id with a newline")
+    expect(application.call("publish", body="job", id="x" * 70_000), "refused", "an id that no command can carry")
     expect(application.log(), [], "the log")
     application.exit()
 

@@ -23,6 +23,7 @@ class Gateway {
 class Cluster {
   /** @param {import('../types').ClusterOptions} options */
   constructor(options) {
+    if (typeof options !== 'object' || Array.isArray(options)) throw new TypeError('the options must be an object')
     const listed = options.gateways?.length ? options.gateways : process.env.GATEWAYS || '127.0.0.1'
     const addresses = typeof listed === 'string' ? listed.split(',') : listed
     this.gateways = addresses.map((address) => new Gateway(address))
@@ -41,7 +42,7 @@ class Cluster {
   secretFor(socket) {
     const isLoopback = /^(127\.|::1$)/.test(socket.remoteAddress ?? '')
     if (socket instanceof TLSSocket || isLoopback || this.allowUnencryptedSecret) return this.secret
-    throw new Error('the gateway asks for the secret, but offers no TLS; ALLOW_UNENCRYPTED_SECRET=1 would send it anyway')
+    throw new Error('the gateway wants the secret but offers no TLS; ALLOW_UNENCRYPTED_SECRET=1 would send it anyway')
   }
 }
 

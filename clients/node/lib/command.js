@@ -4,6 +4,9 @@ const wire = require('nsqjs/lib/wire')
 const { isName } = require('./cluster')
 const { Refused, textOf } = require('./errors')
 
+// In characters. A gateway closes the connection at a line of 16 KiB, and does not say why.
+const KEY_AND_ID_MAX = 4000
+
 /**
  * Refuses what it can, because a gateway's refusal closes the connection of all publishes.
  * @param {string} topic
@@ -11,13 +14,18 @@ const { Refused, textOf } = require('./errors')
  * @param {import('../types').PublishOptions} options
  * @returns {() => Buffer}
  */
-function publishCommand(topic, body, { delayMs = 0, key = '', id = '' }) {
+function publishCommand(topic, body, options) {
+  if (typeof options !== 'object') throw new Refused('E_INVALID the options must be an object')
+  const delayMs = options.delayMs ?? 0
+  const key = options.key ?? ''
+  const id = options.id ?? ''
   const bodies = (Array.isArray(body) ? Array.from(body) : [body]).map(bytesOf)
   if (!isName(topic)) throw new Refused(`E_BAD_TOPIC "${topic}" is not a valid name`)
   if (!bodies.length || bodies.some((bytes) => !bytes.length)) throw new Refused('E_BAD_MESSAGE the body is empty')
   if (/[\x00-\x20]/.test(`${key}${id}`)) {
     throw new Refused('E_INVALID a key or an id must have no space or control character')
   }
+  if (`${key}${id}`.length > KEY_AND_ID_MAX) throw new Refused('E_INVALID the key or the id is too long')
   if (!Number.isFinite(Number(delayMs))) throw new Refused(`E_INVALID ${delayMs} is no delay`)
   let words = ''
   if (key !== '') words += ` key=${key}`

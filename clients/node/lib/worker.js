@@ -1,7 +1,7 @@
 // Runs jobs.
 const { once } = require('node:events')
 const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises')
-const { inspect } = require('node:util')
+const { inspect, types } = require('node:util')
 const { Cluster, isName } = require('./cluster')
 const { Hopeless, RetryAfter } = require('./errors')
 const { Call, HttpApi } = require('./http-api')
@@ -39,6 +39,10 @@ class Worker {
     this.cluster = new Cluster(options)
     if (!isName(topic) || !isName(channel)) throw new Error(`"${topic}" or "${channel}" is not a valid name`)
     if (!Number.isInteger(this.concurrency) || this.concurrency < 1) throw new Error('concurrency must be at least 1')
+    // The body of a generator would never run.
+    if (typeof handler !== 'function' || types.isGeneratorFunction(handler)) {
+      throw new TypeError('the handler must be a function that does not yield')
+    }
   }
 
   async run() {
@@ -75,6 +79,7 @@ class Run {
 
   /** @param {AbortSignal} stopping */
   async until(stopping) {
+    if (!(stopping instanceof EventTarget)) throw new TypeError('a worker stops by an AbortSignal')
     await Promise.race([this.subscription.maintain(), once(stopping, 'abort')])
     this.subscription.stop()
     this.log('stopping')

@@ -28,6 +28,7 @@ test('arguments override the environment', () => {
 test('wrong arguments fail before a connection is opened', async () => {
   assert.throws(() => new Worker('topic', 'channel', () => {}, { concurrency: 0 }))
   assert.throws(() => new Worker('topic', 'two words', () => {}))
+  assert.throws(() => new Worker('topic', 'channel', async function* () {}))
   await assert.rejects(new Publisher().publish('topic', ['one', 'two'], { id: 'both' }), Refused)
 })
 
@@ -43,6 +44,11 @@ test('a body is sent as it was given, or refused', () => {
   for (const body of [...lost, { count: 1n }, () => 'x', '\ud800']) {
     assert.throws(() => publishCommand('t', body, {}), Refused)
   }
+})
+
+test('null is no id', () => {
+  const encode = publishCommand('t', 'x', JSON.parse('{"id": null, "key": null, "delayMs": null}'))
+  assert.equal(String(encode()), 'PUB t\n\0\0\0\x01x')
 })
 
 test('an aborted job gives up its turn', async () => {

@@ -69,6 +69,8 @@ class Cluster:
         self.allow_unencrypted_secret = allow_unencrypted_secret or os.environ.get("ALLOW_UNENCRYPTED_SECRET") == "1"
         self.retry_time = retry_time
 
+        if not isinstance(self.secret, str | None):
+            raise TypeError("the secret must be text")
         if cert_file and not self.ca_file:
             raise ValueError("cert_file needs a ca_file")
         if self.ca_file:
@@ -85,7 +87,7 @@ class Cluster:
         """The secret for a gateway that asks for it, at the IP address `peer`."""
         if not (is_encrypted or self.allow_unencrypted_secret or ip_address(peer).is_loopback):
             raise ConnectionError(
-                "the gateway asks for the secret, but offers no TLS; ALLOW_UNENCRYPTED_SECRET=1 would send it anyway"
+                "the gateway wants the secret but offers no TLS; ALLOW_UNENCRYPTED_SECRET=1 would send it anyway"
             )
         return self.secret or ""
 

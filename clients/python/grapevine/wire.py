@@ -10,6 +10,7 @@ import socket
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import NamedTuple
 
 import nsq  # type: ignore[import-untyped]
@@ -22,6 +23,8 @@ HEARTBEAT = b"_heartbeat_"
 
 _FRAME_HEAD = struct.Struct(">II")
 _FRAME_BYTES_MAX = 1 << 30
+# In characters. A gateway closes the connection at a line of 16 KiB, and does not say why.
+_KEY_AND_ID_MAX = 4000
 # Bytes per second. A link that is slower counts as dead.
 _RATE_MIN = 32 * 1024
 
@@ -120,10 +123,12 @@ class Publish(NamedTuple):
         """Refuses what it can, because a gateway's refusal closes the connection."""
         if not is_name(topic):
             raise Refused(f"E_BAD_TOPIC {topic!r} is not a valid name")
-        if _SPACE_OR_CONTROL.search(key + id):
-            raise Refused("E_INVALID a key or an id must have no space or control character")
-        if not math.isfinite(delay):
-            raise Refused(f"E_INVALID {delay} is no delay")
+        if not isinstance(key, str) or not isinstance(id, str) or _SPACE_OR_CONTROL.search(key + id):
+            raise Refused("E_INVALID a key or an id must be text without a space or a control character")
+        if len(key) + len(id) > _KEY_AND_ID_MAX:
+            raise Refused("E_INVALID the key or the id is too long")
+        if not isinstance(delay, (int, float, Decimal)) or not math.isfinite(delay):
+            raise Refused(f"E_INVALID the delay {delay!r} is no number of seconds")
         words = topic
         if delay > 0:
             words += f" {math.ceil(delay * 1000)}"

@@ -26,6 +26,7 @@ ABORT_TIME = 1
 # Without a policy, a job that fails would otherwise come again at once. A longer backoff of the policy wins.
 RETRY_DELAY_MIN = 1
 
+_SIGNALS = signal.SIGTERM, signal.SIGINT
 # Of the workers that run until a signal. A loop has only one handler for each signal.
 _stop_events: set[asyncio.Event] = set()
 
@@ -54,6 +55,9 @@ class Worker:
             raise ValueError(f"{topic!r} or {channel!r} is not a valid name")
         if concurrency < 1:
             raise ValueError("concurrency must be at least 1")
+        # The body of a generator would never run.
+        if not callable(handler) or inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+            raise TypeError("the handler must be a function that does not yield")
         self.topic = topic
         self.channel = channel
         self.handler = handler
@@ -63,17 +67,23 @@ class Worker:
 
     async def run(self) -> None:
         """Works until SIGTERM or SIGINT, which stop all workers. It replaces the handlers of these signals."""
-        for number in signal.SIGTERM, signal.SIGINT:
-            asyncio.get_running_loop().add_signal_handler(number, _stop_all)
+        loop = asyncio.get_running_loop()
+        for number in _SIGNALS:
+            loop.add_signal_handler(number, _stop_all)
         stopping = asyncio.Event()
         _stop_events.add(stopping)
         try:
             await self.run_until(stopping)
         finally:
             _stop_events.remove(stopping)
+            if not _stop_events:
+                for number in _SIGNALS:
+                    loop.remove_signal_handler(number)
 
     async def run_until(self, stopping: asyncio.Event) -> None:
         """Works until the event is set, which several workers may share. Raises `Refused` for a wrong secret."""
+        if not isinstance(stopping, asyncio.Event):
+            raise TypeError("a worker stops by an asyncio.Event")
         await _Run(self).until(stopping)
 
 
@@ -94,8 +104,6 @@ class _Run:
     def __init__(self, worker: Worker) -> None:
         self.worker = worker
         self.handler = _with_job(worker.handler)
-        if inspect.isgeneratorfunction(worker.handler) or inspect.isasyncgenfunction(worker.handler):
-            raise TypeError("a handler must not yield, because its body would never run")
         self.is_async = inspect.iscoroutinefunction(worker.handler)
         self.threads = Threads(worker.concurrency)
         self.http = HttpApi(worker.cluster)
@@ -104,6 +112,7 @@ class _Run:
         self.places = asyncio.Semaphore(worker.concurrency)
         self.tasks: dict[Job, asyncio.Task[None]] = {}
         self.running: set[Job] = set()
+        self.is_cancelling = False
 
     async def until(self, stopping: asyncio.Event) -> None:
         connecting = asyncio.create_task(self.subscription.maintain())
@@ -118,6 +127,7 @@ class _Run:
             connecting.cancel()
             waiting.cancel()
             self.subscription.stop()
+            self.is_cancelling = True
             for task in self.tasks.values():
                 task.cancel()
             await self.wait_for_jobs(ABORT_TIME)
@@ -191,9 +201,9 @@ class _Run:
         except RetryAfter as error:
             log.info("%s is deferred in attempt %d: %s", job.id, job.attempt, error)
             answer = nsq.requeue(job.id, max(math.ceil(error.seconds * 1000), 0))
-        except (Exception, SystemExit, asyncio.CancelledError) as error:
+        except (Exception, BaseExceptionGroup, SystemExit, asyncio.CancelledError) as error:
             # A handler may also pass on the cancellation of another task.
-            if self.tasks[job].cancelling():
+            if self.is_cancelling and isinstance(error, asyncio.CancelledError):
                 raise
             log.warning("%s failed in attempt %d: %r", job.id, job.attempt, error, exc_info=error)
             answer = nsq.requeue(job.id, RETRY_DELAY_MIN * 1000)

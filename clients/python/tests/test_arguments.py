@@ -43,6 +43,7 @@ class Arguments(unittest.TestCase):
         self.assertEqual(got, ["shop", 3])
         self.assertRaises(ValueError, Worker, "topic", "channel", with_the_job, concurrency=0)
         self.assertRaises(ValueError, Worker, "topic", "two words", with_the_job)
+        self.assertRaises(TypeError, Worker, "topic", "channel", lambda body: (yield))
 
     def test_a_body_is_sent_as_it_was_given_or_refused(self) -> None:
         changing = bytearray("é".encode())

@@ -66,7 +66,13 @@ class Driver:
         if outcome == "failed":
             raise RuntimeError("it has failed")
         if outcome == "mistake":
-            print(name[len(name)])
+
+            async def mistake() -> None:
+                print(name[len(name)])
+
+            # Before Python 3.13, this leaves a mark of cancellation on the handler's task.
+            async with asyncio.TaskGroup() as group:
+                group.create_task(mistake())
 
     async def call(self, command: dict[str, Any]) -> object:
         topic = command["topic"]
