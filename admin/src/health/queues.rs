@@ -70,12 +70,19 @@ impl Queue {
         self.consumers + self.legs > 0
     }
 
+    /// Notes that its consumers have left at a restart, and may need a poll to come back.
+    pub const fn excuse_restart(&mut self) {
+        self.awaits_poll = self.lag >= LAG_MIN && !self.channel.is_empty();
+        self.lag = 0;
+    }
+
     fn why_late(&self) -> Option<Kind> {
         let is_far = self.time_to_empty().is_some_and(|time| time > TIME_TO_EMPTY_MAX);
         let is_stuck = self.standstill >= STANDSTILL_MIN && !self.working;
         Some(match () {
             () if self.waiting == 0 => return None,
             () if self.paused => Kind::Paused,
+            () if self.awaits_poll => Kind::AwaitsPoll,
             () if self.lag < LAG_MIN => return None,
             () if self.channel.is_empty() => Kind::NoChannel,
             () if !self.has_consumers() => Kind::NoConsumer,

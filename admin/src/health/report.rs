@@ -297,6 +297,9 @@ pub struct Queue {
     /// Whether a consumer takes messages over HTTP, and so is not ready between its requests.
     #[serde(skip_serializing_if = "is_default")]
     pub polled: bool,
+    /// Whether its messages are late only because a restart has sent its consumers away.
+    #[serde(skip_serializing_if = "is_default")]
+    pub awaits_poll: bool,
     /// Whether its limit refuses publishers.
     #[serde(skip_serializing_if = "is_default")]
     pub full: bool,

@@ -129,6 +129,17 @@ fn consumers_at_other_nodes_do_not_hide_a_node_without_any() {
 }
 
 #[test]
+fn messages_that_wait_after_a_restart_get_a_notice_and_no_alarm() {
+    for (lag, kinds) in [(1, &[][..]), (40, &[Kind::AwaitsPoll])] {
+        let mut queue = Queue { consumers: 0, lag, ..late() };
+        queue.excuse_restart();
+        let health = health(&[with("a", queue)]);
+        assert!(health.is_well);
+        assert_eq!(Vec::from_iter(health.troubles.iter().map(|it| it.kind)), kinds);
+    }
+}
+
+#[test]
 fn a_channel_with_consumers_waits_for_their_next_poll_and_is_never_to_be_deleted() {
     let consumed = node("a", Report { consumed: vec!["t/c".to_owned()], ..Report::default() });
     let deserted = |lag| with("b", Queue { consumers: 0, lag, ..late() });

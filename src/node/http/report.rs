@@ -72,9 +72,10 @@ fn queues_of(node: &Node, topics: &[Arc<Topic>], now: Now) -> Vec<Queue> {
             }
             homes::excuse_consumers(&mut queue, topic.home_role(), registry.is_draining());
             // A node that stops sends its consumers away, and its messages wait for its return.
-            let is_restarting = !queue.has_consumers() && reconnecting.covers(|| queue.name());
-            if is_restarting || node.gateway.is_stopping() || held.covers(|| queue.name()) {
+            if node.gateway.is_stopping() || held.covers(|| queue.name()) {
                 queue.lag = 0;
+            } else if !queue.has_consumers() && reconnecting.covers(|| queue.name()) {
+                queue.excuse_restart();
             }
             queues.push(queue);
         }
