@@ -42,6 +42,11 @@ impl PublishFailure {
         }
     }
 
+    /// Whether the frame says that a queue is full. With `precise_errors`, the connection goes on.
+    pub fn is_full_queue(error: &ClientError) -> bool {
+        Self::of_frame(error) == Self::Refused && error.detail.ends_with(b" is full")
+    }
+
     /// Classifies an HTTP error by its status and its `message`. `has_retry_after`: it has that
     /// header, which a node sends while it starts, and at the limit of its disk.
     pub fn of_http(status: u16, message: &str, has_retry_after: bool) -> Self {

@@ -81,6 +81,7 @@ impl Gateway {
             secret: secret.to_vec(),
             topology_zone: topology.zone().to_owned(),
             topology_region: topology.region().to_owned(),
+            precise_errors: settings.precise_errors,
         };
         let mut dialer = Dialer::on_behalf(options, offers_tls.then(|| Arc::clone(&self.tls)), of);
         if purpose != Purpose::Publish {

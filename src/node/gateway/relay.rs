@@ -2,7 +2,8 @@
 //!
 //! Publishes that have arrived together are sent together, and the relay counts the node's `OK`s. A
 //! node closes the connection at its first refusal, so no later publish passes a refused one. The
-//! rest goes to a second node only if the first one has certainly not stored it.
+//! rest goes to a second node only if the first one has certainly not stored it. For a client with
+//! `precise_errors`, a full queue is an answer like `OK`.
 //!
 //! A `PublishFailure` says whether that is so. It comes from `StoreError::failure` for the own
 //! node, and from `protocol/src/publish_failure.rs` for the error of another one.
@@ -97,11 +98,12 @@ impl Relay {
     pub(crate) async fn flush(
         &mut self,
         output: &mut BytesMut,
+        has_precise_errors: bool,
         dialer: impl Fn(&Gateway) -> ClientDialer,
         closed: impl Future<Output = ()>,
     ) -> Result<(), ClientError> {
         let result = tokio::select! {
-            result = self.try_nodes(output, dialer) => result,
+            result = self.try_nodes(output, has_precise_errors, dialer) => result,
             () = closed => Err(self.unclear("exiting")),
         };
         // Quiet connections keep no buffers.
@@ -113,12 +115,13 @@ impl Relay {
     async fn try_nodes(
         &mut self,
         output: &mut BytesMut,
+        has_precise_errors: bool,
         dialer: impl Fn(&Gateway) -> ClientDialer,
     ) -> Result<(), ClientError> {
         if let Some(mut to) = self.to.take() {
             // A node that has closed the connection since the last publish gets nothing.
             let is_open = to.wire.poll_read(&mut Context::from_waker(Waker::noop())).is_pending();
-            if is_open && self.send(to, output).await? {
+            if is_open && self.send(to, output, has_precise_errors).await? {
                 return Ok(());
             }
         }
@@ -133,7 +136,7 @@ impl Relay {
                 }
                 Err(_) => continue,
             };
-            if self.send(to, output).await? {
+            if self.send(to, output, has_precise_errors).await? {
                 return Ok(());
             }
         }
@@ -146,6 +149,7 @@ impl Relay {
         &mut self,
         mut to: Connected,
         output: &mut BytesMut,
+        has_precise_errors: bool,
     ) -> Result<bool, ClientError> {
         let wire = &mut to.wire;
         wire.commands().extend_from_slice(&self.bytes);
@@ -153,7 +157,11 @@ impl Relay {
             match timeout(PUBLISH_TIME_MAX, wire.answer()).await {
                 Ok(Ok(_)) => frame::response(output, frame::OK),
                 Ok(Err(NodeError::Refused { text, .. })) => {
-                    return self.note_refusal(&text).map(|()| false);
+                    let error = ClientError::parse(&text).ok_or_else(|| self.unclear(&text))?;
+                    if !(has_precise_errors && PublishFailure::is_full_queue(&error)) {
+                        return self.note_refusal(error, &text).map(|()| false);
+                    }
+                    frame::error(output, &error);
                 }
                 Ok(Err(error)) => return Err(self.unclear(error)),
                 Err(_) => return Err(self.unclear(format!("{} does not answer", wire.address()))),
@@ -166,8 +174,7 @@ impl Relay {
     }
 
     /// Takes a node's error frame. Returns it, unless another node may get the publishes.
-    fn note_refusal(&mut self, text: &str) -> Result<(), ClientError> {
-        let error = ClientError::parse(text).ok_or_else(|| self.unclear(text))?;
+    fn note_refusal(&mut self, error: ClientError, text: &str) -> Result<(), ClientError> {
         match PublishFailure::of_frame(&error) {
             PublishFailure::Unavailable => {
                 let start = self.failed("").to_string();

@@ -59,6 +59,8 @@ pub struct OnBehalf {
     pub topology_zone: String,
     /// The region that it has given.
     pub topology_region: String,
+    /// Whether it has asked for `precise_errors`.
+    pub precise_errors: bool,
 }
 
 impl std::fmt::Debug for OnBehalf {
@@ -87,6 +89,8 @@ struct IdentifyRequest<'a> {
     user_agent: &'a str,
     #[serde(rename = "rings", skip_serializing_if = "std::ops::Not::not")]
     ready_notifications: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    precise_errors: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -284,6 +288,7 @@ impl Dialer {
             tls_v1: self.asks_for_tls,
             user_agent: &options.user_agent,
             ready_notifications: self.asks_for_notifications,
+            precise_errors: on_behalf.is_some_and(|of| of.precise_errors),
             origin: on_behalf.map(|of| &*of.origin),
             gateway_process: self.gateway_process,
             topology_zone: on_behalf.map(|of| &*of.topology_zone),

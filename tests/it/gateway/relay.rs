@@ -165,6 +165,27 @@ fn a_failed_sync_is_no_reason_to_publish_at_another_node() {
 }
 
 #[test]
+fn with_precise_errors_a_relay_goes_on_after_a_full_queue() {
+    let node = Nsqd::start(&[]);
+    set_policy(&node, "max_messages = 1");
+    node.create_channel("t", "c");
+    node.post_ok("/pub?topic=t", b"a");
+    let gateway = Gateway::before(&[node.tcp()]);
+    let mut client = RawClient::v2(&gateway.address);
+    client.command("IDENTIFY", Some(br#"{"precise_errors":true}"#));
+    client.expect_ok();
+
+    let publish = |topic: &str| command(&format!("PUB {topic}"), Some(b"b"));
+    let pairs = (0..20).flat_map(|number| [publish("t"), publish(&format!("empty{number}"))]);
+    client.send(&Vec::from_iter(pairs.flatten()));
+    for _ in 0..20 {
+        let answer = client.frame();
+        assert!(matches!(&answer, Frame::Error(text) if text.ends_with(" is full")), "{answer:?}");
+        client.expect_ok();
+    }
+}
+
+#[test]
 fn pub_takes_a_full_queue_for_the_answer() {
     let cluster = Cluster::of(2);
     let node = &cluster.nodes[0];

@@ -208,10 +208,8 @@ impl Session {
             granted = asking => granted,
             () = closed(&self.client) => Err(Denied::Unanswered),
         };
-        // A gateway passes the error on, and its client may be one that needs the difference.
-        let is_precise = self.settings.precise_errors || !self.settings.origin.is_empty();
         granted.map_err(|denied| match denied {
-            Denied::Unanswered if is_precise => ClientError::auth_unanswered(),
+            Denied::Unanswered if self.settings.precise_errors => ClientError::auth_unanswered(),
             Denied::Unanswered | Denied::UnknownSecret => ClientError::auth_failed(),
         })
     }

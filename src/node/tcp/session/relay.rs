@@ -66,7 +66,7 @@ impl Session {
         let client = &self.client;
         let dialer = |gateway: &Gateway| gateway.dialer(client, &secret, Purpose::Publish);
         self.has_responses = true;
-        relay.flush(&mut self.output, dialer, closed(client)).await
+        relay.flush(&mut self.output, self.settings.precise_errors, dialer, closed(client)).await
     }
 
     /// Lets the own node try the next publish, if it seems to take them again. Call this between
