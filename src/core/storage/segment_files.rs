@@ -172,18 +172,20 @@ impl<D: Disk> SegmentFiles<D> {
     /// segment, which then ends there.
     pub(crate) fn replace_end(&mut self, copies: &[Segment]) {
         for copy in copies {
+            // An empty segment ends where the one before it does, so the end does not identify it.
+            if self.segments.iter().any(|old| old.first == copy.first) {
+                continue;
+            }
             let Some(i) = self.segments.iter().position(|old| old.end == copy.end) else {
                 continue;
             };
             let old = &mut self.segments[i];
-            if old.first != copy.first {
-                old.end = copy.first;
-                let name = old.name();
-                let file_offset = old.file_offset(copy.first.offset);
-                // If this fails, the next start ignores the old end: the copy begins before it.
-                drop(self.disk.truncate(&name, file_offset));
-                self.segments.insert(i + 1, *copy);
-            }
+            old.end = copy.first;
+            let name = old.name();
+            let file_offset = old.file_offset(copy.first.offset);
+            // If this fails, the next start ignores the old end: the copy begins before it.
+            drop(self.disk.truncate(&name, file_offset));
+            self.segments.insert(i + 1, *copy);
         }
         self.is_closed = true;
     }

@@ -98,6 +98,28 @@ fn what_a_failed_sync_lost_is_written_anew() {
 }
 
 #[test]
+fn an_empty_last_segment_keeps_its_later_records_after_a_rewrite() {
+    let disk = MemoryDisk::new();
+    let mut log = open(&disk, 10_000, 0);
+    append(&mut log, 0..60).unwrap();
+    log.roll();
+    // There is room for the header of a segment, and not for its records.
+    disk.set_free_space(Some(100));
+    append(&mut log, 60..80).unwrap_err();
+    disk.set_free_space(None);
+    disk.set_bad_syncs(true);
+    log.sync().unwrap_err();
+    disk.set_bad_syncs(false);
+    rewrite(&mut log).unwrap();
+
+    let first = append(&mut log, 60..80).unwrap();
+    for name in log.release(first) {
+        disk.remove(&name).unwrap();
+    }
+    assert_eq!(ids(&mut open(&disk, 10_000, 0)), (60..80).collect::<Vec<_>>());
+}
+
+#[test]
 fn a_rewrite_that_fails_is_tried_again() {
     let disk = MemoryDisk::new();
     let mut log = open(&disk, 10_000, 0);
