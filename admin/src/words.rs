@@ -3,7 +3,7 @@
 pub use grapevine_format::{bracketed, count, counted, lasted, latency, listed, rate, size};
 use jiff::civil::Time;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Characters that are escaped in addresses.
@@ -12,12 +12,12 @@ const ESCAPED: &AsciiSet =
 
 /// The present time, and the zone in which times are told.
 #[derive(Clone, Debug, Default)]
-pub struct Clock(Zoned);
+pub struct Clock(ZonedDateTime);
 
 impl Clock {
     /// `now`: Unix nanoseconds.
     pub fn new(now: i64, zone: TimeZone) -> Self {
-        Self(Timestamp::from_nanosecond(now.into()).unwrap_or_default().to_zoned(zone))
+        Self(Timestamp::from_nanosecond(now.into()).unwrap_or_default().to_zoned_datetime(zone))
     }
 
     /// The present in Unix seconds.
@@ -56,11 +56,13 @@ impl Clock {
         self.0.strftime("%Z").to_string()
     }
 
-    fn at(&self, seconds: i64) -> Zoned {
-        Timestamp::from_second(seconds).unwrap_or_default().to_zoned(self.0.time_zone().clone())
+    fn at(&self, seconds: i64) -> ZonedDateTime {
+        Timestamp::from_second(seconds)
+            .unwrap_or_default()
+            .to_zoned_datetime(self.0.time_zone().clone())
     }
 
-    fn with_day(&self, time: &Zoned, format: &str) -> String {
+    fn with_day(&self, time: &ZonedDateTime, format: &str) -> String {
         let day = match time.date() {
             day if day == self.0.date() => String::new(),
             day if day.tomorrow().ok() == Some(self.0.date()) => "yesterday ".to_owned(),

@@ -232,7 +232,8 @@ fn header_of(key: u8, sender: Sender, format: WireFormat) -> [u8; HEADER_BYTES] 
     let mut header = [0; HEADER_BYTES];
     header[..CHECK_AT].copy_from_slice(&[format.version, key]);
     let words = [sender.node.0, sender.epoch, sender.counter];
-    for (place, word) in header[SENDER_AT..CLUSTER_AT].chunks_exact_mut(8).zip(words) {
+    for (place, word) in header[SENDER_AT..CLUSTER_AT].as_chunks_mut::<8>().0.iter_mut().zip(words)
+    {
         place.copy_from_slice(&word.to_be_bytes());
     }
     header[CLUSTER_AT..].copy_from_slice(&format.cluster);

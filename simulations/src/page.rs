@@ -1,6 +1,6 @@
 //! The frame of all pages. Each page is one file that works offline.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::case::COMMIT;
 
@@ -15,8 +15,8 @@ pub(crate) fn page(
     title: &str,
     description: &str,
     class: &str,
-    body: &Markup,
-    scripts: &Markup,
+    body: &Html,
+    scripts: &Html,
 ) -> String {
     let page = html! {
         (DOCTYPE)
@@ -27,7 +27,7 @@ pub(crate) fn page(
                 meta http-equiv="Content-Security-Policy" content=(POLICY);
                 meta name="description" content=(description);
                 title { (title) " \u{b7} Grapevine simulation" }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 div class=(class) {

@@ -15,7 +15,7 @@ use grapevine_process::logging;
 use grapevine_process::node_names::with_names;
 use grapevine_process::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::client_flags::{ClientFlags, with_advice};
@@ -153,7 +153,7 @@ pub(super) fn fail(why: &dyn Display) -> ExitCode {
 
 /// A line on stderr, as Go's `log` package writes it: `2026/12/19 18:00:00 text`.
 pub(super) fn log(text: &str) {
-    terminal::err(&format!("{} {text}\n", Zoned::now().strftime("%Y/%m/%d %H:%M:%S")));
+    terminal::err(&format!("{} {text}\n", ZonedDateTime::now().strftime("%Y/%m/%d %H:%M:%S")));
 }
 
 /// Writes to stdout and flushes.

@@ -1,6 +1,6 @@
 //! The messages of a channel with `in_order` that hold back others of their keys.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::Question;
 use super::frame::Frame;
@@ -9,7 +9,7 @@ use crate::health::{Blocking, Queue};
 use crate::words::{count, counted, escaped, lasted};
 
 /// The section about them; empty if there are none.
-pub(super) fn blocking(frame: &Frame, queue: Option<&Queue>) -> Markup {
+pub(super) fn blocking(frame: &Frame, queue: Option<&Queue>) -> Html {
     let Some(queue) = queue.filter(|it| !it.blocking.is_empty()) else { return html! {} };
     let to = &frame.link(&["topics", &queue.topic, &queue.channel]);
     let mut columns = vec![

@@ -1,6 +1,6 @@
 //! The body of a message, laid out if it is JSON.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::messages::Filter;
 use crate::words::{escaped, size};
@@ -9,13 +9,7 @@ use crate::words::{escaped, size};
 const DEPTH_MAX: usize = 12;
 
 /// Shows `text`, which is the beginning of a body of `bytes`, or all of it.
-pub(super) fn body(
-    text: &str,
-    encoding: &str,
-    bytes: u64,
-    id: &str,
-    filter: &Filter<'_>,
-) -> Markup {
+pub(super) fn body(text: &str, encoding: &str, bytes: u64, id: &str, filter: &Filter<'_>) -> Html {
     let is_base64 = encoding == "base64";
     let shown = if is_base64 { text.trim_end_matches('=').len() * 3 / 4 } else { text.len() };
     let is_truncated = (shown as u64) < bytes;

@@ -1,6 +1,6 @@
 //! One channel over all its nodes.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::blocking::blocking;
 use super::channels::{FLOW, flow};
@@ -81,7 +81,7 @@ pub(super) fn channel(frame: &Frame, page: &ChannelPage, wanted: &Wanted) -> Str
     frame.page(Tab::Channels, About::Queue(topic, Some(name)), &format!("{topic} / {name}"), &body)
 }
 
-fn found(frame: &Frame, sums: &ChannelSums, page: &ChannelPage, wanted: &Wanted) -> Markup {
+fn found(frame: &Frame, sums: &ChannelSums, page: &ChannelPage, wanted: &Wanted) -> Html {
     let queue = page.queue.as_ref();
     let node = |node: &ChannelSums| {
         html! { tr data-row=(node.node) {
@@ -116,7 +116,7 @@ fn found(frame: &Frame, sums: &ChannelSums, page: &ChannelPage, wanted: &Wanted)
     }
 }
 
-fn actions(frame: &Frame, sums: &ChannelSums, dead: u64) -> Markup {
+fn actions(frame: &Frame, sums: &ChannelSums, dead: u64) -> Html {
     let topic = &sums.topic_name;
     let name = &sums.channel_name;
     let to = &frame.link(&["topics", topic, name]);

@@ -1,6 +1,6 @@
 //! The channels of all topics, the worst first.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::paused;
 use super::frame::{Frame, Tab, headline};
@@ -68,7 +68,7 @@ pub(super) fn channels(
     frame.page(Tab::Channels, About::Nothing, "Channels", &body)
 }
 
-fn row(frame: &Frame, ChannelRow { queue, trouble }: &ChannelRow) -> Markup {
+fn row(frame: &Frame, ChannelRow { queue, trouble }: &ChannelRow) -> Html {
     let path = ["topics", &queue.topic, &queue.channel];
     let path = if queue.channel.is_empty() { &path[..2] } else { &path };
     html! { tr data-row=(queue.name()) {

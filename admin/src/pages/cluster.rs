@@ -1,6 +1,6 @@
 //! The cluster as gossip has it: members, and which member sees which.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::frame::{Frame, Tab};
 use super::list::Wanted;
@@ -78,7 +78,7 @@ fn is_cut_off(frame: &Frame, member: &MemberRow) -> bool {
     node.is_some_and(|node| node.state == NodeState::CutOff)
 }
 
-fn verdict(frame: &Frame, members: &[MemberRow]) -> Markup {
+fn verdict(frame: &Frame, members: &[MemberRow]) -> Html {
     let mut rows: Vec<usize> = blind(members).map(|(row, _)| row).collect();
     rows.dedup();
     let gone = Vec::from_iter((0..members.len()).filter(|column| is_gone(members, *column)));
@@ -101,7 +101,7 @@ fn verdict(frame: &Frame, members: &[MemberRow]) -> Markup {
 }
 
 /// Warns of members that other machines can gossip with without a key.
-fn open_gossip(members: &[MemberRow]) -> Markup {
+fn open_gossip(members: &[MemberRow]) -> Html {
     let open = members.iter().filter(|member| member.is_open).count();
     html! {
         @if open > 0 {
@@ -117,7 +117,7 @@ fn open_gossip(members: &[MemberRow]) -> Markup {
 
 /// Draws a row and a column for each member. One bar fills a row, and only cells that are not right
 /// are drawn on it. So the picture of a big cluster stays small.
-fn picture(members: &[MemberRow]) -> Markup {
+fn picture(members: &[MemberRow]) -> Html {
     let len = members.len();
     let cell = (SIDE_PX_MAX / len.max(1)).clamp(5, CELL_PX_MAX);
     let margin = if len <= NUMBERED_MAX { 24 } else { 0 };
@@ -176,7 +176,7 @@ fn runs(sights: &[PeerStatus]) -> Vec<(usize, usize, PeerStatus)> {
     runs
 }
 
-fn key() -> Markup {
+fn key() -> Html {
     let words = [
         ("right", "sees it, and knows its current topics"),
         ("behind", "has not received its latest update yet"),
@@ -190,7 +190,7 @@ fn key() -> Markup {
     }
 }
 
-fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup {
+fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Html {
     let views = members.iter().filter(|member| !member.sights.is_empty()).count();
     let are_all_open = members.iter().all(|member| member.is_open);
     let numbered: Vec<(usize, &MemberRow)> = members.iter().enumerate().collect();
@@ -247,7 +247,7 @@ fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup
 }
 
 /// A section with a list; empty without items.
-fn listing(title: &str, items: Vec<Markup>) -> Markup {
+fn listing(title: &str, items: Vec<Html>) -> Html {
     html! {
         @if !items.is_empty() {
             section { h2 { (title) } ul class="plain" { @for item in items { li { (item) } } } }
@@ -256,7 +256,7 @@ fn listing(title: &str, items: Vec<Markup>) -> Markup {
 }
 
 /// Names the pairs that do not see each other.
-fn pairs(members: &[MemberRow]) -> Markup {
+fn pairs(members: &[MemberRow]) -> Html {
     let name = |index: usize| &members[index].name;
     let pair = |(row, column)| html! { (name(row)) " does not see " (name(column)) };
     let more = blind(members).count().saturating_sub(PAIRS_MAX);
@@ -265,7 +265,7 @@ fn pairs(members: &[MemberRow]) -> Markup {
 }
 
 /// Lists the topics that members have wrong about each other.
-fn disagreements(found: &[Disagreement]) -> Markup {
+fn disagreements(found: &[Disagreement]) -> Html {
     let item = |Disagreement { member, about, unheard, outdated }: &Disagreement| {
         html! {
             (member) " has outdated information about " (about) ": "
@@ -278,7 +278,7 @@ fn disagreements(found: &[Disagreement]) -> Markup {
 }
 
 /// Lists the members that came or went recently.
-fn moves(frame: &Frame, found: &Cluster) -> Markup {
+fn moves(frame: &Frame, found: &Cluster) -> Html {
     let happened = |what: &MoveKind| match what {
         MoveKind::Up => "came up",
         MoveKind::Left => "left cleanly",

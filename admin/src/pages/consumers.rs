@@ -1,6 +1,6 @@
 //! The consumers of a channel: by process, and each connection.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::frame::{Frame, headline};
 use super::list::{Listed, Wanted};
@@ -46,7 +46,7 @@ pub(super) fn moving(clients: &[ClientRow]) -> Vec<(Key, i64)> {
 }
 
 /// The section about the consumers of a channel.
-pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -> Markup {
+pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -> Html {
     let rows = processes(clients).into_iter().map(|process| {
         let lately = frame.recent.rate(&process.name(), Metric::Finished);
         let per_second = lately.unwrap_or_else(|| process.mean_rate());
@@ -87,7 +87,7 @@ pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -
 }
 
 /// The head of a row: the name of a process, its host and its library.
-pub(super) fn process_head(process: &Process<'_>) -> Markup {
+pub(super) fn process_head(process: &Process<'_>) -> Html {
     let stats = &process.connections[0].stats;
     html! { th scope="row" {
         (stats.client_id)
@@ -100,7 +100,7 @@ pub(super) fn process_head(process: &Process<'_>) -> Markup {
     } }
 }
 
-fn connections(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -> Markup {
+fn connections(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -> Html {
     let mut columns = vec![text("Consumer"), text("Node")];
     columns.extend(COUNTS.map(|column| column.means("")));
     columns.extend([text("Connected for"), text("Connection")]);
@@ -127,7 +127,7 @@ fn connections(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -> Markup 
 }
 
 /// Tags for the TLS, compression, sampling, identity and place of a connection.
-fn settings(client: &ClientRow) -> Markup {
+fn settings(client: &ClientRow) -> Html {
     let stats = &client.stats;
     let tls = if stats.tls_version.is_empty() { "TLS" } else { &stats.tls_version };
     let who = &client.auth_identity;

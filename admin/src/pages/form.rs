@@ -1,9 +1,9 @@
 //! Buttons that change something. Each is a plain form, so it works without a script.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Fields that a form sends along.
-pub(super) fn hidden<T: AsRef<str>>(fields: &[(T, T)]) -> Markup {
+pub(super) fn hidden<T: AsRef<str>>(fields: &[(T, T)]) -> Html {
     html! {
         @for (name, value) in fields {
             input type="hidden" name=(name.as_ref()) value=(value.as_ref());
@@ -12,24 +12,24 @@ pub(super) fn hidden<T: AsRef<str>>(fields: &[(T, T)]) -> Markup {
 }
 
 /// A form that sends `given` and what is entered in `fields`. `yes` is the label of its button.
-pub(super) fn form(to: &str, given: &[(&str, &str)], fields: &Markup, yes: &str) -> Markup {
+pub(super) fn form(to: &str, given: &[(&str, &str)], fields: &Html, yes: &str) -> Html {
     html! {
         form method="post" action=(to) { (hidden(given)) (fields) button type="submit" { (yes) } }
     }
 }
 
 /// A button that acts at once, for actions that can be undone.
-pub(super) fn button(to: &str, action: &str, label: &str) -> Markup {
+pub(super) fn button(to: &str, action: &str, label: &str) -> Html {
     form(to, &[("action", action)], &html! {}, label)
 }
 
 /// The button that pauses a topic or channel, or resumes it.
-pub(super) fn pause(to: &str, is_paused: bool) -> Markup {
+pub(super) fn pause(to: &str, is_paused: bool) -> Html {
     if is_paused { button(to, "unpause", "Resume") } else { button(to, "pause", "Pause") }
 }
 
 /// A button that opens a form with `fields`, for an action that destroys nothing.
-pub(super) fn folded(to: &str, action: &str, label: &str, yes: &str, fields: &Markup) -> Markup {
+pub(super) fn folded(to: &str, action: &str, label: &str, yes: &str, fields: &Html) -> Html {
     html! {
         details class="ask" {
             summary { (label) "\u{2026}" }
@@ -39,7 +39,7 @@ pub(super) fn folded(to: &str, action: &str, label: &str, yes: &str, fields: &Ma
 }
 
 /// An input for the name of a topic or channel.
-pub(super) fn name_field(name: &str, label: &str, is_required: bool) -> Markup {
+pub(super) fn name_field(name: &str, label: &str, is_required: bool) -> Html {
     html! { p { label {
         (label) " "
         input id=(name) name=(name) required[is_required] maxlength="64" autocomplete="off"
@@ -65,7 +65,7 @@ pub(super) struct Question<'a> {
 }
 
 impl Question<'_> {
-    pub(super) fn ask(&self) -> Markup {
+    pub(super) fn ask(&self) -> Html {
         let Self { label, of, .. } = self;
         let name = (!of.is_empty()).then(|| format!("{label} {of}\u{2026}"));
         html! {
@@ -76,7 +76,7 @@ impl Question<'_> {
         }
     }
 
-    pub(super) fn form(&self) -> Markup {
+    pub(super) fn form(&self) -> Html {
         html! {
             form method="post" action=(self.to) {
                 p { (self.consequence) }
@@ -88,13 +88,13 @@ impl Question<'_> {
 }
 
 /// The usual [`Question`]: its action has no parameters, and `label` is one verb.
-pub(super) fn confirm(to: &str, action: &str, label: &str, of: &str, consequence: &str) -> Markup {
+pub(super) fn confirm(to: &str, action: &str, label: &str, of: &str, consequence: &str) -> Html {
     let fields = &[("action", action)];
     let yes = &format!("{label} it");
     Question { to, fields, label, of, consequence, yes }.ask()
 }
 
 /// A tag beside the name of a paused topic or channel.
-pub(super) fn paused(is_paused: bool) -> Markup {
+pub(super) fn paused(is_paused: bool) -> Html {
     html! { @if is_paused { " " span class="tag paused" { "paused" } } }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::SeekDocument;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::action::Action;
 use super::graphs::Graphs;
@@ -83,7 +83,7 @@ impl Frame {
     }
 
     /// Links to the list of topics, and to the topic and the channel in `path`.
-    pub(super) fn trail(&self, path: &[&str]) -> Markup {
+    pub(super) fn trail(&self, path: &[&str]) -> Html {
         html! {
             p class="eyebrow" {
                 a href=(self.topics()) { "Topics" }
@@ -95,7 +95,7 @@ impl Frame {
     }
 
     /// Links to the views of the nodes. `current`: the path of this one.
-    pub(super) fn views_of_nodes(&self, current: &str) -> Markup {
+    pub(super) fn views_of_nodes(&self, current: &str) -> Html {
         let views = [
             ("nodes", "All nodes"),
             ("cluster", "Who sees whom"),
@@ -114,7 +114,7 @@ impl Frame {
     }
 
     /// A page that the browser refreshes.
-    pub(super) fn page(&self, tab: Tab, about: About<'_>, title: &str, body: &Markup) -> String {
+    pub(super) fn page(&self, tab: Tab, about: About<'_>, title: &str, body: &Html) -> String {
         // An element of its own, so that the others keep their places when a notice appears.
         let body = html! { div { (self.troubles(about)) (self.missing()) } (body) };
         match self.is_refresh {
@@ -124,7 +124,7 @@ impl Frame {
     }
 
     /// A page that the browser does not refresh.
-    pub(super) fn still_page(&self, tab: Option<Tab>, title: &str, body: &Markup) -> String {
+    pub(super) fn still_page(&self, tab: Option<Tab>, title: &str, body: &Html) -> String {
         self.any_page(
             tab,
             title,
@@ -132,7 +132,7 @@ impl Frame {
         )
     }
 
-    fn any_page(&self, tab: Option<Tab>, title: &str, body: &Markup) -> String {
+    fn any_page(&self, tab: Option<Tab>, title: &str, body: &Html) -> String {
         let tabs = [
             (Tab::Overview, "Overview", self.home().to_owned()),
             (Tab::Topics, "Topics", self.topics()),
@@ -183,7 +183,7 @@ impl Frame {
         page.into_string()
     }
 
-    fn footer(&self) -> Markup {
+    fn footer(&self) -> Html {
         html! { footer {
             "nsqadmin v" (VERSION) " \u{b7} "
             @if let Some(json) = &self.json {
@@ -194,7 +194,7 @@ impl Frame {
     }
 
     /// A notice about the action that the visitor has just done.
-    fn done(&self) -> Markup {
+    fn done(&self) -> Html {
         let Some(done) = self.done else { return html! {} };
         let left_out = self.missing_nodes(None).sentence("This leaves out");
         html! { p class="notice good" role="status" {
@@ -207,7 +207,7 @@ impl Frame {
     }
 
     /// A notice that names the servers without an answer.
-    fn missing(&self) -> Markup {
+    fn missing(&self) -> Html {
         let more = self.missing.len().saturating_sub(MISSING_MAX);
         html! {
             @if !self.missing.is_empty() {
@@ -229,7 +229,7 @@ pub(super) fn headline(number: usize, what: &str) -> String {
 }
 
 /// A word whose meaning appears when it is pointed at, tapped or focused.
-pub(super) fn term(word: &str, meaning: &str) -> Markup {
+pub(super) fn term(word: &str, meaning: &str) -> Html {
     let id = format!("about-{}", word.to_lowercase().replace(' ', "-"));
     html! {
         span class="term" {

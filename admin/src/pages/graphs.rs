@@ -1,6 +1,6 @@
 //! Pictures of the last day from graphite, which has the metrics that nodes push to statsd.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::frame::Frame;
 use crate::words::escaped;
@@ -56,7 +56,7 @@ impl Graphs {
 }
 
 /// Pictures of the metrics below `key`. Each has its title, its last name and its kind.
-pub(super) fn graphs(frame: &Frame, key: &str, metrics: &[(&str, &str, Kind)]) -> Markup {
+pub(super) fn graphs(frame: &Frame, key: &str, metrics: &[(&str, &str, Kind)]) -> Html {
     let Some(graphs) = &frame.graphs else { return html! {} };
     html! {
         section {

@@ -4,7 +4,7 @@ mod axis;
 mod chart;
 mod marks;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use self::axis::Unit;
 use self::chart::{Canvas, Chart, Line};
@@ -54,7 +54,7 @@ pub(super) fn of_cluster(frame: &Frame, timeline: &Timeline, wanted: &Wanted) ->
 }
 
 /// The section of a topic, a channel or a node.
-pub(super) fn history(frame: &Frame, wanted: &Wanted) -> Markup {
+pub(super) fn history(frame: &Frame, wanted: &Wanted) -> Html {
     // An element of its own, so that the others keep their places if there is no timeline.
     html! { div {
         @if let Some(timeline) = &frame.timeline {
@@ -64,7 +64,7 @@ pub(super) fn history(frame: &Frame, wanted: &Wanted) -> Markup {
 }
 
 /// The section of the first page, which has only the waiting messages and the rates.
-pub(super) fn main_charts(frame: &Frame, wanted: &Wanted) -> Markup {
+pub(super) fn main_charts(frame: &Frame, wanted: &Wanted) -> Html {
     html! {
         @if let Some(timeline) = &frame.timeline {
             (charts(&CHARTS[..2], timeline, &frame.clock, wanted))
@@ -72,7 +72,7 @@ pub(super) fn main_charts(frame: &Frame, wanted: &Wanted) -> Markup {
     }
 }
 
-fn charts(charts: &[Chart], timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Markup {
+fn charts(charts: &[Chart], timeline: &Timeline, clock: &Clock, wanted: &Wanted) -> Html {
     let span = timeline.request().span;
     let timeline = &timeline.zoomed();
     let has_samples = timeline.samples().iter().any(Option::is_some);
@@ -124,7 +124,7 @@ fn charts(charts: &[Chart], timeline: &Timeline, clock: &Clock, wanted: &Wanted)
 }
 
 /// Says which nodes the sums lack, and why.
-fn gaps(gaps: &[Gap], clock: &Clock) -> Markup {
+fn gaps(gaps: &[Gap], clock: &Clock) -> Html {
     let (first, others) = gaps.split_at(gaps.len().min(NAMED_MAX));
     let items = |gaps: &[Gap]| {
         html! { ul class="gaps" {
@@ -164,7 +164,7 @@ fn gap_in_words(gap: &Gap, clock: &Clock) -> String {
     format!("The charts leave out {nodes}{when}. {why}")
 }
 
-fn left_out(node: &str, left_out: &LeftOut) -> Markup {
+fn left_out(node: &str, left_out: &LeftOut) -> Html {
     let more = left_out.count.saturating_sub(left_out.names.len());
     html! { p class="small" {
         (node) " has reached its memory limit for history, and keeps none for "
@@ -176,7 +176,7 @@ fn left_out(node: &str, left_out: &LeftOut) -> Markup {
     } }
 }
 
-fn legend(span: Span, clock: &Clock) -> Markup {
+fn legend(span: Span, clock: &Clock) -> Html {
     let step = span.step_in_words();
     let level = match span {
         Span::Hour => "sampled every 10 seconds",

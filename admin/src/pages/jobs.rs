@@ -1,7 +1,7 @@
 //! The buttons that retry or cancel jobs, and the page that counts the jobs first.
 
 use grapevine_protocol::documents::SeekDocument;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::{Question, form};
 use super::frame::{Frame, Tab};
@@ -9,12 +9,12 @@ use super::{Action, Filter};
 use crate::words::{counted, counted_are};
 
 /// The button that retries all failed jobs of the channel at `to`.
-pub(super) fn retry_button(to: &str) -> Markup {
+pub(super) fn retry_button(to: &str) -> Html {
     form(to, &[("action", "retry"), ("preview", "1")], &html! {}, "Retry failed jobs\u{2026}")
 }
 
 /// The buttons for the jobs that a search has found.
-pub(super) fn buttons(to: &str, filter: &Filter<'_>) -> Markup {
+pub(super) fn buttons(to: &str, filter: &Filter<'_>) -> Html {
     let button = |action, label| {
         let Filter { contains, id, .. } = *filter;
         let fields = [("action", action), ("preview", "1"), ("contains", contains), ("id", id)];

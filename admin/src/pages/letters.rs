@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use grapevine_protocol::documents::{DetailedLetter, LetterKey, LettersPage};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::body::body;
 use super::form::{Question, folded, hidden};
@@ -50,7 +50,7 @@ impl<'a> Rows<'a> {
         Self { letters, newer, has_older }
     }
 
-    fn pager(&self, all: u64, filter: &Filter<'_>) -> Markup {
+    fn pager(&self, all: u64, filter: &Filter<'_>) -> Html {
         let [contains, reason, id] = [filter.contains, filter.kind, filter.id].map(escaped);
         let first_page = format!("?contains={contains}&reason={reason}&id={id}");
         html! {
@@ -129,7 +129,7 @@ pub fn letters(
 }
 
 /// The buttons for all letters that match the filter.
-fn for_all(to: &str, all: u64, filter: &Filter<'_>) -> Markup {
+fn for_all(to: &str, all: u64, filter: &Filter<'_>) -> Html {
     let letters = counted(all, "dead letter");
     let Filter { contains, kind, id } = *filter;
     let fields = &[("action", "drop"), ("contains", contains), ("reason", kind), ("id", id)];
@@ -154,7 +154,7 @@ fn for_all(to: &str, all: u64, filter: &Filter<'_>) -> Markup {
     }
 }
 
-fn row(frame: &Frame, node: &str, letter: &DetailedLetter, filter: &Filter<'_>) -> Markup {
+fn row(frame: &Frame, node: &str, letter: &DetailedLetter, filter: &Filter<'_>) -> Html {
     let DetailedLetter { view, detail } = letter;
     let is_open = !filter.id.is_empty();
     html! { tr {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use grapevine_http::Query;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::numbers::{Column, headed_table};
 use crate::SortOrder;
@@ -65,8 +65,8 @@ impl Wanted {
         what: &str,
         columns: &[Column],
         rows: &[T],
-        draw: impl Fn(&T) -> Markup,
-    ) -> Markup {
+        draw: impl Fn(&T) -> Html,
+    ) -> Html {
         let found = self.sorted(rows.iter().filter(|row| self.has(&row.name())));
         let drawn = self.part(&found).iter().map(|row| draw(row));
         self.found(what, columns, found.len(), drawn)
@@ -78,8 +78,8 @@ impl Wanted {
         what: &str,
         columns: &[Column],
         len: usize,
-        rows: impl IntoIterator<Item = Markup>,
-    ) -> Markup {
+        rows: impl IntoIterator<Item = Html>,
+    ) -> Html {
         html! { div {
             (self.search_form(what))
             @if len == 0 {
@@ -96,8 +96,8 @@ impl Wanted {
         &self,
         columns: &[Column],
         rows: &[T],
-        draw: impl Fn(&T) -> Markup,
-    ) -> Markup {
+        draw: impl Fn(&T) -> Html,
+    ) -> Html {
         headed_table(columns, Some(self), self.sorted(rows.iter()).into_iter().map(draw))
     }
 
@@ -112,7 +112,7 @@ impl Wanted {
     }
 
     /// The head of a column, as a link that sorts by it. `None`: the column of names.
-    pub(super) fn head(&self, words: &str, column: Option<String>) -> (Markup, Option<&str>) {
+    pub(super) fn head(&self, words: &str, column: Option<String>) -> (Html, Option<&str>) {
         let order = if column.is_some() { "descending" } else { "ascending" };
         let sort = column.map_or(SortOrder::Name, SortOrder::Column);
         let is_chosen = sort == self.sort;
@@ -122,7 +122,7 @@ impl Wanted {
     }
 
     /// Links to the other pages of a list of `len` rows; empty if one page has them all.
-    pub(super) fn pager(&self, len: usize) -> Markup {
+    pub(super) fn pager(&self, len: usize) -> Html {
         let page = self.page.max(1);
         let pages = len.div_ceil(ROWS_MAX);
         let first = (page - 1).saturating_mul(ROWS_MAX).saturating_add(1);
@@ -166,7 +166,7 @@ impl Wanted {
     }
 
     /// The form that searches a list, and keeps its order and the span of the charts.
-    fn search_form(&self, what: &str) -> Markup {
+    fn search_form(&self, what: &str) -> Html {
         html! {
             form class="search" method="get" role="search" {
                 label for="q" { "Find a " (what) }

@@ -1,6 +1,6 @@
 //! The login page, and the user who has logged in.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::frame::Frame;
 
@@ -15,7 +15,7 @@ pub struct User {
 
 impl Frame {
     /// The visitor's name, and how to log in or out.
-    pub(super) fn user(&self) -> Markup {
+    pub(super) fn user(&self) -> Html {
         html! {
             @if let Some(user) = &self.user {
                 div class="user" {

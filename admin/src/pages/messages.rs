@@ -1,7 +1,7 @@
 //! Messages of a topic or a channel, as its nodes have them at this moment.
 
 use grapevine_protocol::documents::{MessageView, SearchDocument};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::body::body;
 use super::frame::{Frame, Tab, headline};
@@ -33,7 +33,7 @@ impl Filter<'_> {
     }
 
     /// The form for the filter. `field` is the name of `kind`, and `kinds` are its values.
-    pub(super) fn form(&self, field: &str, kinds: &[&str]) -> Markup {
+    pub(super) fn form(&self, field: &str, kinds: &[&str]) -> Html {
         html! {
             form class="search" method="get" role="search" {
                 label for="q" { "Body contains" }
@@ -100,7 +100,7 @@ fn some_of(shown: usize, all: impl TryInto<usize>, what: &str) -> String {
     }
 }
 
-fn card(frame: &Frame, node: &str, message: &MessageView, filter: &Filter<'_>) -> Markup {
+fn card(frame: &Frame, node: &str, message: &MessageView, filter: &Filter<'_>) -> Html {
     let due = if message.state == "deferred" { "due " } else { "times out " };
     html! { li {
         p {

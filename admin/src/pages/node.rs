@@ -1,7 +1,7 @@
 //! One node and its queues.
 
 use grapevine_protocol::documents::StatsTotals;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::paused;
 use super::frame::{Frame, Tab, headline};
@@ -87,7 +87,7 @@ pub(super) fn node(
     frame.page(Tab::Nodes, About::Node(&row.address), &row.address, &body)
 }
 
-fn queues(frame: &Frame, node: &str, topics: &[TopicSums], wanted: &Wanted) -> Markup {
+fn queues(frame: &Frame, node: &str, topics: &[TopicSums], wanted: &Wanted) -> Html {
     let rows = topics.iter().flat_map(|topic| {
         std::iter::once(None)
             .chain(topic.channels.iter().map(Some))

@@ -1,7 +1,7 @@
 //! All members, those that are down, draining or cut off included.
 
 use grapevine_protocol::documents::Producer;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::{button, confirm};
 use super::frame::{Frame, Tab, headline};
@@ -83,7 +83,7 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
     frame.page(Tab::Nodes, About::Nodes, "Nodes", &body)
 }
 
-fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
+fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Html {
     let row = &node.row;
     let producer = &node.row.producer;
     let [unfinished, others @ ..] = facts(node);
@@ -110,7 +110,7 @@ fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
 }
 
 /// The zone and region of a node, to follow the name of its host.
-pub(super) fn place(producer: &Producer) -> Markup {
+pub(super) fn place(producer: &Producer) -> Html {
     html! {
         @if !producer.topology_zone.is_empty() { ", zone " (producer.topology_zone) }
         @if !producer.topology_region.is_empty() { ", region " (producer.topology_region) }
@@ -143,7 +143,7 @@ pub(super) fn disk_free(disk: Disk) -> String {
 }
 
 /// Tags for a node that is not simply well.
-pub(super) fn state(node: &NodeHealth) -> Markup {
+pub(super) fn state(node: &NodeHealth) -> Html {
     html! {
         @if !matches!(node.state, NodeState::Ok | NodeState::Draining) {
             " " span class=(if node.state.is_well() { "tag" } else { "tag error" }) {
@@ -172,7 +172,7 @@ pub(super) fn forgetting(node: &NodeHealth) -> String {
 }
 
 /// The button that fits the state of a member.
-pub(super) fn actions(frame: &Frame, node: &NodeHealth) -> Markup {
+pub(super) fn actions(frame: &Frame, node: &NodeHealth) -> Html {
     let name = &node.row.address;
     let to = &frame.link(&["nodes", name]);
     let unfinished = node.backlog.unwrap_or_default().unfinished;

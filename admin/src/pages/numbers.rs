@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::frame::{Frame, term};
 use super::list::Wanted;
@@ -18,7 +18,7 @@ pub(super) const TOTALS: [Metric; 5] =
     [Metric::Waiting, Metric::InFlight, Metric::Deferred, Metric::Messages, Metric::Consumers];
 
 /// The metrics of a whole page, side by side, each with its curve.
-pub(super) fn head(frame: &Frame, metrics: &[Metric], of: &impl MetricSource) -> Markup {
+pub(super) fn head(frame: &Frame, metrics: &[Metric], of: &impl MetricSource) -> Html {
     head_with(frame, metrics, of, &[])
 }
 
@@ -28,12 +28,12 @@ pub(super) fn head_with(
     metrics: &[Metric],
     of: &impl MetricSource,
     more: &[(Column, String)],
-) -> Markup {
+) -> Html {
     figures(frame, metrics, of, more, |metric| curve(frame, "", metric, true))
 }
 
 /// The same without curves, for a page whose charts show the metrics.
-pub(super) fn plain_head(frame: &Frame, metrics: &[Metric], of: &impl MetricSource) -> Markup {
+pub(super) fn plain_head(frame: &Frame, metrics: &[Metric], of: &impl MetricSource) -> Html {
     figures(frame, metrics, of, &[], |_| html! {})
 }
 
@@ -42,8 +42,8 @@ fn figures(
     metrics: &[Metric],
     of: &impl MetricSource,
     more: &[(Column, String)],
-    curve: impl Fn(Metric) -> Markup,
-) -> Markup {
+    curve: impl Fn(Metric) -> Html,
+) -> Html {
     html! {
         dl class="figures" {
             @for (index, metric) in metrics.iter().enumerate() {
@@ -106,7 +106,7 @@ pub(super) fn columns(before: &[Column], metrics: &[Metric], after: Option<Colum
 pub(super) const ACTION: Column = text("Action");
 
 /// A table with these `rows`, and the meanings of its columns.
-pub(super) fn table(columns: &[Column], rows: impl IntoIterator<Item = Markup>) -> Markup {
+pub(super) fn table(columns: &[Column], rows: impl IntoIterator<Item = Html>) -> Html {
     headed_table(columns, None, rows)
 }
 
@@ -114,8 +114,8 @@ pub(super) fn table(columns: &[Column], rows: impl IntoIterator<Item = Markup>) 
 pub(super) fn headed_table(
     columns: &[Column],
     wanted: Option<&Wanted>,
-    rows: impl IntoIterator<Item = Markup>,
-) -> Markup {
+    rows: impl IntoIterator<Item = Html>,
+) -> Html {
     let explained = Vec::from_iter(columns.iter().filter(|column| !column.meaning.is_empty()));
     let head = |index, column: &Column| {
         let Column { head: words, has_numbers: is_number, .. } = *column;
@@ -146,35 +146,30 @@ pub(super) fn headed_table(
 }
 
 /// The head of a row: a link to the page at `path`, and the `tags` of its subject.
-pub(super) fn row_head(frame: &Frame, path: &[&str], tags: Markup) -> Markup {
+pub(super) fn row_head(frame: &Frame, path: &[&str], tags: Html) -> Html {
     let name = path.last().unwrap_or(&"");
     html! { th scope="row" { a href=(frame.link(path)) { (name) } (tags) } }
 }
 
 /// The metrics of one row, as cells. `row` is the row's name in `frame.recent`.
-pub(super) fn cells(
-    frame: &Frame,
-    row: &str,
-    metrics: &[Metric],
-    of: &impl MetricSource,
-) -> Markup {
+pub(super) fn cells(frame: &Frame, row: &str, metrics: &[Metric], of: &impl MetricSource) -> Html {
     html! { @for it in metrics { (past_cell(frame, row, *it, &count(of.metric(*it)))) } }
 }
 
 /// A cell with `value`, and below it the curve and the rate of its metric.
-pub(super) fn past_cell(frame: &Frame, row: &str, metric: Metric, value: &str) -> Markup {
+pub(super) fn past_cell(frame: &Frame, row: &str, metric: Metric, value: &str) -> Html {
     let rate = shown_rate(frame, row, metric);
-    let curve = curve(frame, row, metric, false);
+    let curve = curve(frame, row, metric, false).into_string();
     html! { td class="n" {
         (value)
-        @if rate.is_some() || !curve.0.is_empty() {
-            div class="past" { (curve) (rate.unwrap_or_default()) }
+        @if rate.is_some() || !curve.is_empty() {
+            div class="past" { (Html::from_already_escaped(curve)) (rate.unwrap_or_default()) }
         }
     } }
 }
 
 /// Numbers without a past, as cells.
-pub(super) fn numbers<const N: usize>(values: [String; N]) -> Markup {
+pub(super) fn numbers<const N: usize>(values: [String; N]) -> Html {
     html! { @for value in values { td class="n" { (value) } } }
 }
 
@@ -185,7 +180,7 @@ fn shown_rate(frame: &Frame, row: &str, metric: Metric) -> Option<String> {
 }
 
 /// The recent values of a metric. One that did not change has no curve, or an empty one.
-fn curve(frame: &Frame, row: &str, metric: Metric, reserves_space: bool) -> Markup {
+fn curve(frame: &Frame, row: &str, metric: Metric, reserves_space: bool) -> Html {
     let points = frame.recent.curve(row, metric);
     let values = points.iter().filter_map(|point| point.value);
     let low = values.clone().fold(f64::MAX, f64::min);

@@ -1,6 +1,6 @@
 //! Pages about an action that failed on some servers, and about other errors.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::{Question, hidden};
 use super::frame::{Frame, Tab};
@@ -48,7 +48,7 @@ pub fn problem(frame: &Frame, what: &str, advice: &str) -> String {
 }
 
 /// Says that something is not there, and offers a search.
-pub(super) fn unknown(frame: &Frame, what: &str, advice: &str) -> Markup {
+pub(super) fn unknown(frame: &Frame, what: &str, advice: &str) -> Html {
     html! {
         h1 { (what) }
         p { (advice) }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::content::TopicList;
 use super::frame::{Frame, Tab};
@@ -44,7 +44,7 @@ pub(super) fn overview(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Stri
     frame.page(Tab::Overview, About::All, "Overview", &body)
 }
 
-fn nodes(frame: &Frame, health: &Health) -> Markup {
+fn nodes(frame: &Frame, health: &Health) -> Html {
     let rows = match health.nodes.len() {
         ..=NODES_MAX => health.nodes.iter().map(|node| row(frame, node)).collect(),
         _ => rows_by_state(frame, &health.nodes),
@@ -69,7 +69,7 @@ fn nodes(frame: &Frame, health: &Health) -> Markup {
 }
 
 /// For each state, the nodes with the most messages, and one row for the others.
-fn rows_by_state(frame: &Frame, nodes: &[NodeHealth]) -> Vec<Markup> {
+fn rows_by_state(frame: &Frame, nodes: &[NodeHealth]) -> Vec<Html> {
     let mut by_state = BTreeMap::<NodeState, Vec<&NodeHealth>>::new();
     for node in nodes {
         by_state.entry(node.state).or_default().push(node);
@@ -87,7 +87,7 @@ fn rows_by_state(frame: &Frame, nodes: &[NodeHealth]) -> Vec<Markup> {
     rows
 }
 
-fn shared_row(frame: &Frame, state: NodeState, nodes: &[&NodeHealth]) -> Markup {
+fn shared_row(frame: &Frame, state: NodeState, nodes: &[&NodeHealth]) -> Html {
     let unfinished = match nodes.iter().any(|node| node.is_uncounted()) {
         true => "unknown".to_owned(),
         false => {
@@ -104,7 +104,7 @@ fn shared_row(frame: &Frame, state: NodeState, nodes: &[&NodeHealth]) -> Markup 
     } }
 }
 
-fn row(frame: &Frame, node: &NodeHealth) -> Markup {
+fn row(frame: &Frame, node: &NodeHealth) -> Html {
     let facts = [
         Some(messages(node, |it| it.unfinished)),
         node.resources.map(|it| size(it.memory)),

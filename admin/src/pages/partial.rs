@@ -1,6 +1,6 @@
 //! What a page says when its view of the cluster is partial.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::frame::Frame;
 use super::numbers::{table, text};
@@ -21,12 +21,12 @@ impl Frame {
     }
 
     /// Says which nodes a page lacks. `topic`: the one that it is about.
-    pub(super) fn left_out(&self, topic: Option<&str>) -> Markup {
+    pub(super) fn left_out(&self, topic: Option<&str>) -> Html {
         notice(self.missing_nodes(topic).sentence("This page leaves out"))
     }
 
     /// The same below sums, on a page that may show other things of those nodes.
-    pub(super) fn left_out_of_sums(&self, topic: Option<&str>) -> Markup {
+    pub(super) fn left_out_of_sums(&self, topic: Option<&str>) -> Html {
         notice(self.missing_nodes(topic).sentence("These statistics leave out"))
     }
 
@@ -54,13 +54,13 @@ impl Frame {
     }
 }
 
-fn notice(text: Option<String>) -> Markup {
+fn notice(text: Option<String>) -> Html {
     // An element of its own, so that the others keep their places when a node goes.
     html! { div { @if let Some(text) = text { p class="notice bad" { (text) } } } }
 }
 
 /// Each node's answer to the lookup of a topic, unless all agree.
-pub(super) fn lookup_answers(answers: &LookupAnswers) -> Markup {
+pub(super) fn lookup_answers(answers: &LookupAnswers) -> Html {
     let columns = [text("Asked at"), text("Reaches"), text("Finds the topic on"), text("Reason")];
     html! { div id="lookups" {
         @if let Some(verdict) = answers.verdict() {
@@ -72,7 +72,7 @@ pub(super) fn lookup_answers(answers: &LookupAnswers) -> Markup {
     } }
 }
 
-fn answer(row: &LookupRow) -> Markup {
+fn answer(row: &LookupRow) -> Html {
     let cell = |names: Option<&[String]>| match names {
         None => "(no answer)".to_owned(),
         Some([]) => "no node".to_owned(),

@@ -1,7 +1,7 @@
 //! The policies of topics and channels, and which nodes have them.
 
 use grapevine_protocol::documents::PolicyDocument;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::{Question, hidden};
 use super::frame::{Frame, Tab};
@@ -66,7 +66,7 @@ pub fn policies(
     frame.still_page(Some(Tab::Policies), "Policies", &body)
 }
 
-fn editor(frame: &Frame, newest: &PolicyDocument, draft: Option<Draft<'_>>) -> Markup {
+fn editor(frame: &Frame, newest: &PolicyDocument, draft: Option<Draft<'_>>) -> Html {
     let to = &frame.link(&["policies"]);
     let version = &newest.version.to_string();
     let fields = &[("action", "policy"), ("version", version)];

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::consumers::process_head;
 use super::frame::headline;
@@ -18,11 +18,11 @@ const PUBLISHERS_MAX: usize = 100;
 /// A publisher, with the number of its messages.
 struct Row {
     published: u64,
-    cells: Markup,
+    cells: Html,
 }
 
 /// The section about the publishers of a topic. `clients` have only the counts of that topic.
-pub(super) fn publishers(clients: &[ClientRow], queue: Option<&Queue>) -> Markup {
+pub(super) fn publishers(clients: &[ClientRow], queue: Option<&Queue>) -> Html {
     let mut rows = over_tcp(clients);
     rows.extend(queue.into_iter().flat_map(over_http));
     rows.sort_by_key(|row| Reverse(row.published));

@@ -1,6 +1,6 @@
 //! The advice on troubles that the admin can carry out, with a button in place of a command.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::{Question, button};
 use super::frame::Frame;
@@ -12,7 +12,7 @@ use crate::words::escaped;
 /// What a visitor can do about a trouble.
 pub(super) struct Remedy {
     pub(super) advice: &'static str,
-    pub(super) buttons: Markup,
+    pub(super) buttons: Html,
 }
 
 /// The remedy for a trouble, if the visitor can apply one here.
@@ -29,7 +29,7 @@ pub(super) fn remedy(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
     }
 }
 
-fn link(to: &str, label: &str) -> Markup {
+fn link(to: &str, label: &str) -> Html {
     html! { a class="button" href=(to) { (label) } }
 }
 
@@ -100,7 +100,7 @@ fn for_queue(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
     Some(Remedy { advice, buttons })
 }
 
-fn unblock(to: &str, id: &str) -> Markup {
+fn unblock(to: &str, id: &str) -> Html {
     Question {
         to,
         fields: &[("action", "make"), ("id", id)],
@@ -112,7 +112,7 @@ fn unblock(to: &str, id: &str) -> Markup {
     .ask()
 }
 
-fn delete(frame: &Frame, to: &str, topic: &str, name: &str) -> Markup {
+fn delete(frame: &Frame, to: &str, topic: &str, name: &str) -> Html {
     let deleted =
         format!("Deletes {name} with all its messages on every node. This cannot be undone.");
     Question {

@@ -1,14 +1,14 @@
 //! Replay: the question where to begin, and what that would do.
 
 use grapevine_protocol::documents::SeekDocument;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::{form, hidden};
 use super::frame::{Frame, Tab};
 use crate::words::{count, counted};
 
 /// The form that asks for a place. `place`: the last input.
-pub(super) fn replay_form(to: &str, place: &str) -> Markup {
+pub(super) fn replay_form(to: &str, place: &str) -> Html {
     let fields = html! {
         p { "Redelivers all messages from a point in the past. You see a preview before anything \
             changes." }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::frame::{Frame, Tab};
 use super::list::{Listed, Wanted};
@@ -58,7 +58,7 @@ pub(super) fn replicas(frame: &Frame, found: &Replicas, wanted: &Wanted) -> Stri
     frame.page(Tab::Nodes, About::Nodes, "Replicas", &body)
 }
 
-fn verdict(found: &Replicas) -> Markup {
+fn verdict(found: &Replicas) -> Html {
     let behind: u64 = found.rows.iter().map(|row| row.behind).sum();
     let old: u64 = found.rows.iter().map(|row| row.old).sum();
     html! {
@@ -84,7 +84,7 @@ fn verdict(found: &Replicas) -> Markup {
     }
 }
 
-fn table_row(frame: &Frame, row: &ReplicasRow) -> Markup {
+fn table_row(frame: &Frame, row: &ReplicasRow) -> Html {
     html! {
         tr data-row=(row.topic) {
             (row_head(frame, &["topics", &row.topic], html! {}))

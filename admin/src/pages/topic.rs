@@ -1,6 +1,6 @@
 //! One topic over all its nodes.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::form::{Question, confirm, folded, name_field, pause, paused};
 use super::frame::{Frame, Tab, headline};
@@ -109,7 +109,7 @@ pub(super) fn topic(frame: &Frame, page: &TopicPage, wanted: &Wanted) -> String 
     frame.page(Tab::Topics, About::Queue(name, None), name, &body)
 }
 
-fn found(frame: &Frame, to: &str, sums: &TopicSums, page: &TopicPage, wanted: &Wanted) -> Markup {
+fn found(frame: &Frame, to: &str, sums: &TopicSums, page: &TopicPage, wanted: &Wanted) -> Html {
     let queue = page.queue.as_ref();
     let name = &sums.topic_name;
     let homes = frame.health.iter().flat_map(|health| &health.homes);
@@ -147,7 +147,7 @@ fn found(frame: &Frame, to: &str, sums: &TopicSums, page: &TopicPage, wanted: &W
     }
 }
 
-fn channel_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
+fn channel_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Html {
     let row = |channel: &ChannelSums| {
         let topic = &sums.topic_name;
         let name = &channel.channel_name;
@@ -160,7 +160,7 @@ fn channel_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
     wanted.list("channel", &columns(&[text("Channel")], &CHANNEL, None), &sums.channels, row)
 }
 
-fn node_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
+fn node_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Html {
     let row = |node: &TopicSums| {
         html! { tr data-row=(node.node) {
             (row_head(frame, &["nodes", &node.node], paused(node.paused)))
@@ -174,7 +174,7 @@ fn node_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
 }
 
 /// The policies and replicas that apply to a queue.
-pub(super) fn settings(frame: &Frame, queue: Option<&Queue>) -> Markup {
+pub(super) fn settings(frame: &Frame, queue: Option<&Queue>) -> Html {
     html! {
         @if let Some(queue) = queue {
             p class="small" {
@@ -186,7 +186,7 @@ pub(super) fn settings(frame: &Frame, queue: Option<&Queue>) -> Markup {
 }
 
 /// A question whose button deletes the topic on one node. `sums`: its part there.
-pub(super) fn tombstone(frame: &Frame, sums: &TopicSums, node: &str) -> Markup {
+pub(super) fn tombstone(frame: &Frame, sums: &TopicSums, node: &str) -> Html {
     let topic = &sums.topic_name;
     Question {
         to: &frame.link(&["nodes", node]),
@@ -203,7 +203,7 @@ pub(super) fn tombstone(frame: &Frame, sums: &TopicSums, node: &str) -> Markup {
     .ask()
 }
 
-fn actions(frame: &Frame, to: &str, sums: &TopicSums, is_replicated: bool) -> Markup {
+fn actions(frame: &Frame, to: &str, sums: &TopicSums, is_replicated: bool) -> Html {
     let replicas = html! {
         p { label {
             "Replication factor of the topic "
@@ -230,7 +230,7 @@ fn actions(frame: &Frame, to: &str, sums: &TopicSums, is_replicated: bool) -> Ma
     }
 }
 
-fn publish(to: &str) -> Markup {
+fn publish(to: &str) -> Html {
     let fields = html! {
         p { label { "Body of the message " textarea name="body" rows="4" required {} } }
         p class="small" { "Every channel receives it, and consumers process it like any other \
@@ -239,7 +239,7 @@ fn publish(to: &str) -> Markup {
     folded(to, "publish", "Publish a test message", "Publish", &fields)
 }
 
-fn new_channel(to: &str) -> Markup {
+fn new_channel(to: &str) -> Html {
     folded(
         to,
         "create",
@@ -254,7 +254,7 @@ fn unfinished(sums: &TopicSums) -> i64 {
     [Metric::Waiting, Metric::InFlight, Metric::Deferred].map(|it| sums.metric(it)).iter().sum()
 }
 
-fn delete(frame: &Frame, to: &str, name: &str, sums: Option<&TopicSums>) -> Markup {
+fn delete(frame: &Frame, to: &str, name: &str, sums: Option<&TopicSums>) -> Html {
     let messages = match sums.map_or(0, unfinished) {
         0 if frame.uncounted(Some(name)).is_some() => "all their messages".to_owned(),
         known => counted(known, "unfinished message"),
@@ -269,7 +269,7 @@ fn delete(frame: &Frame, to: &str, name: &str, sums: Option<&TopicSums>) -> Mark
 }
 
 /// Percentiles from publishing to FIN, if nodes measure them.
-pub(super) fn latencies(sums: &LatencySums) -> Markup {
+pub(super) fn latencies(sums: &LatencySums) -> Html {
     html! {
         @if sums.count > 0 && !sums.percentiles.is_empty() {
             p class="small" {

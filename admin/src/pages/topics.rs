@@ -1,6 +1,6 @@
 //! The list of topics on the first page.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::content::TopicList;
 use super::form::{folded, name_field, paused};
@@ -17,7 +17,7 @@ const COLUMNS: [Metric; 4] =
     [Metric::Waiting, Metric::InFlight, Metric::Messages, Metric::Channels];
 
 /// The section about all topics, or about those that match the search.
-pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Markup {
+pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Html {
     html! { section id="topics" {
         h2 { "Topics" }
         div class="actions" { @if frame.may_change { (new_topic(frame)) } }
@@ -49,7 +49,7 @@ pub(super) fn any_node(frame: &Frame) -> &str {
 }
 
 /// The form that creates a topic.
-pub(super) fn new_topic(frame: &Frame) -> Markup {
+pub(super) fn new_topic(frame: &Frame) -> Html {
     let fields = html! {
         (name_field("topic", "Name of the topic", true))
         (name_field("channel", "Its first channel (optional)", false))
@@ -68,7 +68,7 @@ pub(super) fn moving(list: &TopicList) -> Vec<(Key, i64)> {
     totals.chain(rows.flatten()).collect()
 }
 
-fn topic_table(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Markup {
+fn topic_table(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Html {
     let metrics =
         if list.rows.iter().any(|row| row.metrics.is_some()) { &COLUMNS[..] } else { &[] };
     let row = |row @ TopicRow { name, metrics, .. }: &TopicRow| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::frame::Frame;
 use super::remedies::{Remedy, remedy};
@@ -53,7 +53,7 @@ const fn label(level: Level) -> &'static str {
 }
 
 /// A text whose commands are between backticks.
-fn with_code(text: &str) -> Markup {
+fn with_code(text: &str) -> Html {
     html! {
         @for (index, part) in text.split('`').enumerate() {
             @if index % 2 == 1 { code { (part) } } @else { (part) }
@@ -62,7 +62,7 @@ fn with_code(text: &str) -> Markup {
 }
 
 /// A tag beside a name. A pause has a tag of its own.
-pub(super) fn tag(kind: Option<Kind>) -> Markup {
+pub(super) fn tag(kind: Option<Kind>) -> Html {
     html! {
         @if let Some(kind) = kind.filter(|kind| *kind != Kind::Paused) {
             " " span class={ "tag " (class(kind.level())) } { (kind.tag()) }
@@ -72,13 +72,13 @@ pub(super) fn tag(kind: Option<Kind>) -> Markup {
 
 impl Frame {
     /// The tag of the worst trouble of a topic and its channels, or of one channel.
-    pub(super) fn tag_of(&self, topic: &str, channel: Option<&str>) -> Markup {
+    pub(super) fn tag_of(&self, topic: &str, channel: Option<&str>) -> Html {
         let mut all = self.health.iter().flat_map(|health| &health.troubles);
         tag(all.find(|it| it.is_of_queue(topic, channel)).map(|it| it.kind))
     }
 
     /// The health of the cluster. Its first line is always the worst trouble.
-    pub(super) fn troubles(&self, about: About<'_>) -> Markup {
+    pub(super) fn troubles(&self, about: About<'_>) -> Html {
         let Some(health) = &self.health else { return html! {} };
         let problems = Problem::all_of(&health.troubles);
         let is_shown = |problem: &Problem<'_>| {
@@ -118,7 +118,7 @@ impl Frame {
         } }
     }
 
-    fn problem(&self, problem: &Problem<'_>) -> Markup {
+    fn problem(&self, problem: &Problem<'_>) -> Html {
         let trouble = problem.cause();
         let remedy = remedy(self, trouble);
         let advice = remedy.as_ref().map_or(trouble.advice.as_str(), |it| it.advice);
@@ -140,14 +140,14 @@ impl Frame {
     }
 
     /// The line of each node, folded below the trouble that sums them up.
-    fn details(&self, trouble: &Trouble) -> Markup {
+    fn details(&self, trouble: &Trouble) -> Html {
         let shown = Vec::from_iter(trouble.details.iter().take(SHOWN_MAX));
         let summary = format!("Each of the {}", counted(trouble.details.len(), "node"));
         self.folded(&summary, &shown, trouble.details.len())
     }
 
     /// The consequences, folded below their cause. The summary names their kinds.
-    fn consequences(&self, problem: &Problem<'_>) -> Markup {
+    fn consequences(&self, problem: &Problem<'_>) -> Html {
         let all = problem.consequences();
         let kinds = BTreeSet::from_iter(all.iter().map(|it| it.kind));
         let tags = Vec::from_iter(kinds.into_iter().map(Kind::tag)).join(", ");
@@ -156,7 +156,7 @@ impl Frame {
     }
 
     /// A list that opens, with some of `total` lines. They have no advice, and no buttons.
-    fn folded(&self, summary: &str, shown: &[&Trouble], total: usize) -> Markup {
+    fn folded(&self, summary: &str, shown: &[&Trouble], total: usize) -> Html {
         html! { @if total > 0 {
             details class="folded" {
                 summary { (summary) }

@@ -18,7 +18,7 @@ pub fn key(seed: u64, domain: &str, ids: &[u64]) -> u64 {
     let domain = xxh3_64_with_seed(domain.as_bytes(), ids.len() as u64);
     bytes[..8].copy_from_slice(&domain.to_le_bytes());
     debug_assert!(ids.len() <= IDS_MAX);
-    for (place, id) in bytes[8..].chunks_exact_mut(8).zip(ids) {
+    for (place, id) in bytes[8..].as_chunks_mut::<8>().0.iter_mut().zip(ids) {
         place.copy_from_slice(&id.to_le_bytes());
     }
     xxh3_64_with_seed(&bytes[..8 * (1 + ids.len().min(IDS_MAX))], seed)
@@ -43,7 +43,7 @@ impl Domain {
     /// The randomness of the choice that `ids` name. Only the first 6 count.
     pub fn draw(self, ids: &[u64]) -> Draw {
         let mut bytes = [0; IDS_MAX * 8];
-        for (word, id) in bytes.chunks_exact_mut(8).zip(ids) {
+        for (word, id) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(ids) {
             word.copy_from_slice(&id.to_le_bytes());
         }
         let len = ids.len().min(IDS_MAX) * 8;

@@ -55,7 +55,7 @@ pub(super) fn explain(word: Option<&str>, answer: &mut Answer) -> Ending {
 /// A table that fits the terminal.
 pub(super) fn table() -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     if !std::io::stdout().is_terminal() {
         table.set_width(100);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, TableComponent, presets};
+use comfy_table::{Cell, CellAlignment, ContentArrangement, LineStyle, Table, TableStyle};
 use grapevine_engine::rules_off;
 use serde_json::{Value, json};
 
@@ -28,17 +28,8 @@ const SHARES: [f64; 4] = [0.5, 0.95, 0.99, 1.0];
 /// An empty table in the common style.
 pub(super) fn table() -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
-    for line in [
-        TableComponent::TopBorder,
-        TableComponent::TopBorderIntersections,
-        TableComponent::HeaderLines,
-        TableComponent::MiddleHeaderIntersections,
-        TableComponent::BottomBorder,
-        TableComponent::BottomBorderIntersections,
-    ] {
-        table.set_style(line, '─');
-    }
+    let line = LineStyle::none().fill('─').junction('─');
+    table.load_style(TableStyle::new().top_border(line).header_separator(line).bottom_border(line));
     table.set_content_arrangement(ContentArrangement::Dynamic).set_width(WIDTH);
     table
 }

@@ -1,6 +1,6 @@
 //! The part of a page that explains a broken rule or a missed expectation.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::outcome::Outcome;
 use crate::plan::Plan;
@@ -9,7 +9,7 @@ use crate::render::recording::Recording;
 use crate::{expect, rules, text};
 
 /// Empty if the run has passed.
-pub(super) fn section(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
+pub(super) fn section(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Html {
     let Some(violation) = &outcome.violation else { return html! {} };
     let fields: Vec<(&str, &str)> =
         violation.what.split_whitespace().filter_map(|field| field.split_once('=')).collect();
@@ -45,7 +45,7 @@ pub(super) fn section(recording: &Recording, plan: &Plan, outcome: &Outcome) -> 
 }
 
 /// A table of the node's view beside the true state, where both differ.
-fn two_views(recording: &Recording, plan: &Plan, node: usize, fields: &[(&str, &str)]) -> Markup {
+fn two_views(recording: &Recording, plan: &Plan, node: usize, fields: &[(&str, &str)]) -> Html {
     if recording.applied.is_empty() || node >= recording.nodes {
         return html! {};
     }
@@ -99,7 +99,7 @@ fn two_views(recording: &Recording, plan: &Plan, node: usize, fields: &[(&str, &
 /// Maximum number of rows in that table. Further ones are only counted.
 const ROWS_MAX: usize = 40;
 
-fn why(recording: &Recording, plan: &Plan) -> Markup {
+fn why(recording: &Recording, plan: &Plan) -> Html {
     let Some(history) = recording.history.as_ref().filter(|it| !it.why.is_empty()) else {
         return html! {};
     };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 use crate::expect;
 use crate::figures::{self, Publishers};
@@ -104,8 +104,8 @@ pub(crate) fn page_with_remarks(
         }
     };
     let scripts = html! {
-        script type="application/json" id="run" { (PreEscaped(scene.json())) }
-        script { (PreEscaped(script)) }
+        script type="application/json" id="run" { (Html::from_already_escaped(scene.json())) }
+        script { (Html::from_already_escaped(script)) }
     };
     let title = format!("{} \u{b7} seed {}", plan.name, seed(plan));
     crate::page::page(&title, &headline, "page", &body, &scripts)
@@ -135,7 +135,7 @@ fn failures(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     failures
 }
 
-fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -> Markup {
+fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -> Html {
     let failures = failures(plan, outcome);
     let is_about_messages = outcome.violation.is_none()
         || expect::missed(plan, outcome).is_some_and(|promise| promise.figure.is_some());
@@ -169,7 +169,7 @@ fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -
 }
 
 /// The figures of messages, each with the scenario's limit if it has one.
-fn figures_of_messages(plan: &Plan, results: &Results) -> Markup {
+fn figures_of_messages(plan: &Plan, results: &Results) -> Html {
     let promises = expect::of_messages(plan, Some(results));
     html! {
         dl class="figures" {
@@ -189,7 +189,7 @@ fn figures_of_messages(plan: &Plan, results: &Results) -> Markup {
 }
 
 /// Figures, each with its label, its value and its explanation.
-fn list(class: &str, figures: Vec<(&str, String, &str)>) -> Markup {
+fn list(class: &str, figures: Vec<(&str, String, &str)>) -> Html {
     html! {
         @if !figures.is_empty() {
             dl class=(class) {
@@ -202,7 +202,7 @@ fn list(class: &str, figures: Vec<(&str, String, &str)>) -> Markup {
 }
 
 /// The figures of each named topic.
-fn topics(plan: &Plan, outcome: &Outcome) -> Markup {
+fn topics(plan: &Plan, outcome: &Outcome) -> Html {
     let has_names = plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some());
     let Some(results) = outcome.stats.results.as_ref().filter(|_| has_names) else {
         return html! {};
@@ -232,11 +232,11 @@ fn topics(plan: &Plan, outcome: &Outcome) -> Markup {
 }
 
 /// A term with a tooltip.
-fn term(word: &str, meaning: &str) -> Markup {
+fn term(word: &str, meaning: &str) -> Html {
     html! { span class="term" tabindex="0" { (word) span role="tooltip" { (meaning) } } }
 }
 
-fn stage(plan: &Plan, scene: &Scene, answers: &Answers, classes: BTreeSet<Class>) -> Markup {
+fn stage(plan: &Plan, scene: &Scene, answers: &Answers, classes: BTreeSet<Class>) -> Html {
     html! {
         section aria-label="The run" {
             div class="bar-of-hands" {
@@ -285,7 +285,7 @@ fn stage(plan: &Plan, scene: &Scene, answers: &Answers, classes: BTreeSet<Class>
 }
 
 /// The frame in which `lookups.js` shows the answers for one topic.
-fn follow(plan: &Plan, answers: &Answers) -> Markup {
+fn follow(plan: &Plan, answers: &Answers) -> Html {
     let Some(first) = answers.first() else { return html! {} };
     html! {
         div class="follow" {
@@ -311,7 +311,7 @@ fn follow(plan: &Plan, answers: &Answers) -> Markup {
     }
 }
 
-fn legend(scene: &Scene, classes: &BTreeSet<Class>) -> Markup {
+fn legend(scene: &Scene, classes: &BTreeSet<Class>) -> Html {
     let is_drawn = |swatch| match swatch {
         "cut" => classes.contains(&Class::Partition),
         "missing" | "phantom" => scene.gossip,
@@ -336,7 +336,7 @@ fn legend(scene: &Scene, classes: &BTreeSet<Class>) -> Markup {
     }
 }
 
-fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
+fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Html {
     html! {
         section {
             h2 { "What happened" }
@@ -352,7 +352,7 @@ fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
     }
 }
 
-fn how() -> Markup {
+fn how() -> Html {
     html! {
         section {
             h2 { "How failure detection works" }
@@ -385,7 +385,7 @@ fn how() -> Markup {
 /// Number of message kinds in the table. The rest is summed up.
 const KINDS_MAX: usize = 7;
 
-fn traffic(recording: &Recording) -> Markup {
+fn traffic(recording: &Recording) -> Html {
     let mut kinds: Vec<_> = recording.traffic.kinds.iter().collect();
     kinds.sort_by_key(|(name, (_, bytes))| (std::cmp::Reverse(*bytes), **name));
     let rest: Vec<_> = kinds.drain(KINDS_MAX.min(kinds.len())..).collect();
@@ -422,7 +422,7 @@ fn traffic(recording: &Recording) -> Markup {
 }
 
 /// `has_names`: whether the scenario names its nodes.
-fn again(recording: &Recording, plan: &Plan, outcome: &Outcome, has_names: bool) -> Markup {
+fn again(recording: &Recording, plan: &Plan, outcome: &Outcome, has_names: bool) -> Html {
     html! {
         section {
             h2 { "Reproduce this run" }

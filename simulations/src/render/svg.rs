@@ -1,6 +1,6 @@
 //! Draws a run as one picture for reports: faults, processes and the heat map.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 use crate::outcome::Outcome;
 use crate::plan::Plan;
@@ -38,7 +38,7 @@ text{font:12px Inter,'Segoe UI',system-ui,sans-serif;fill:#16202a}.h{font-size:1
 .f{stroke:none}.band{stroke:none;fill-opacity:.09}.miss{fill:#542788}.ghost{fill:#e66101}";
 
 /// Height and content of a part. Parts are placed below each other.
-type Part = (f64, Markup);
+type Part = (f64, Html);
 
 /// Selects a plane of the heat map.
 type Plane = fn(&Column) -> &Vec<u16>;
@@ -60,7 +60,7 @@ pub fn svg(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
         svg xmlns="http://www.w3.org/2000/svg" width=(WIDTH) height=(height)
             viewBox=(format!("0 0 {WIDTH} {height}")) role="img" {
             title { (plan.name) }
-            style { (PreEscaped(STYLE)) }
+            style { (Html::from_already_escaped_const(STYLE)) }
             defs {
                 pattern id="x" width="6" height="6" patternUnits="userSpaceOnUse"
                     patternTransform="rotate(45)" {
@@ -101,7 +101,7 @@ fn lane_label(plan: &Plan, node: usize) -> String {
 }
 
 /// Text at a position. The class decides its alignment.
-fn label(class: &str, x: f64, y: f64, text: &str) -> Markup {
+fn label(class: &str, x: f64, y: f64, text: &str) -> Html {
     html! { text class=(class) x=(format!("{x:.1}")) y=(format!("{y:.1}")) { (text) } }
 }
 
@@ -117,7 +117,7 @@ impl Time {
     }
 
     /// A bar between two times.
-    fn bar(&self, class: &str, from: f64, to: f64, y: f64, height: f64) -> Markup {
+    fn bar(&self, class: &str, from: f64, to: f64, y: f64, height: f64) -> Html {
         let x = self.x(from);
         let width = (self.x(to) - self.x(from)).max(1.0);
         html! {
@@ -190,9 +190,9 @@ impl Time {
     }
 
     /// Bars for a node's view over time.
-    fn process(&self, scene: &Scene, node: usize, y: f64, height: f64) -> Markup {
+    fn process(&self, scene: &Scene, node: usize, y: f64, height: f64) -> Html {
         let states: Vec<(f64, i64)> =
-            scene.states[node].chunks_exact(2).map(|it| (it[0] as f64, it[1])).collect();
+            scene.states[node].as_chunks::<2>().0.iter().map(|it| (it[0] as f64, it[1])).collect();
         let until = |at: usize| states.get(at + 1).map_or(self.end, |(next, _)| *next);
         html! {
             @for (at, &(from, code)) in states.iter().enumerate().filter(|(_, it)| it.1 >= 0) {
@@ -252,7 +252,7 @@ impl Time {
         values: &[u8],
         y: f64,
         height: f64,
-    ) -> Markup {
+    ) -> Html {
         let width = recording.heat.width as f64 / 1e6;
         let columns: Vec<(usize, u8)> = values.iter().copied().enumerate().collect();
         html! {

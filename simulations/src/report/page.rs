@@ -1,6 +1,6 @@
 //! Reports as HTML pages that work offline.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::convergence::{Cell, Report, Unit};
 use super::sweep::Sweep;
@@ -62,7 +62,7 @@ pub fn convergence(report: &Report) -> String {
     page(&title, &body)
 }
 
-fn cell_markup(cell: &Cell, unit: Unit) -> Markup {
+fn cell_markup(cell: &Cell, unit: Unit) -> Html {
     let class = match cell.is_met {
         Some(true) => "met",
         Some(false) => "missed",
@@ -108,7 +108,7 @@ fn along(seconds: f64) -> f64 {
     (1.0 + share * (STRIP.0 - 2.0) * 10.0).round() / 10.0
 }
 
-fn strip(spread: [f64; 5], target: Option<f64>) -> Markup {
+fn strip(spread: [f64; 5], target: Option<f64>) -> Html {
     let [p10, p50, p90, _, most] = spread.map(along);
     let (width, height) = STRIP;
     let middle = height / 2.0;
@@ -173,7 +173,7 @@ pub fn metric_text(metric: &Metric, value: Option<f64>) -> String {
     }
 }
 
-fn chart(sweep: &Sweep, is_time: bool) -> Markup {
+fn chart(sweep: &Sweep, is_time: bool) -> Html {
     let lines: Vec<(usize, &Metric)> =
         sweep.y.iter().enumerate().filter(|(_, metric)| metric.is_time() == is_time).collect();
     let values = lines.iter().flat_map(|(at, _)| sweep.points.iter().map(|p| p.metrics[*at]));
@@ -225,7 +225,7 @@ fn path(dots: &[(f64, f64)]) -> String {
     dots.iter().enumerate().map(step).collect()
 }
 
-fn page(title: &str, body: &Markup) -> String {
+fn page(title: &str, body: &Html) -> String {
     crate::page::page(title, title, "page report", &html! { h1 { (title) } (body) }, &html! {})
 }
 

@@ -38,7 +38,7 @@ impl<H: Host> Executor<'_, H> {
         };
         let mut pending = PendingWrites {
             chapter: chapter.clone(),
-            after: Some(*after).filter(|_| !self.is_beyond_limit(chapter)),
+            after: (!self.is_beyond_limit(chapter)).then_some(*after),
             written: Vec::new(),
             must_sync: false,
             is_queued: false,

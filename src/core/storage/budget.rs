@@ -42,7 +42,7 @@ impl CacheBudget {
     /// Takes `bytes` if they fit.
     pub(crate) fn try_take(&self, bytes: u64) -> bool {
         let fits = |used: u64| used.checked_add(bytes).filter(|&after| after <= self.bytes_max);
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
+        self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 
     /// Takes `bytes` whether they fit or not.

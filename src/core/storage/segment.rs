@@ -80,7 +80,7 @@ impl Segment {
 
     /// Reads the header of a file from either copy. `None` if both are damaged.
     pub(crate) fn decode_header(bytes: &[u8]) -> Option<Self> {
-        bytes.chunks_exact(HEADER_COPY_BYTES).take(2).find_map(|copy| {
+        bytes.as_chunks::<HEADER_COPY_BYTES>().0.iter().take(2).find_map(|copy| {
             let is_good = copy[0..4] == MAGIC
                 && u32_at(copy, 4) == VERSION
                 && u32_at(copy, 36) == crc32c(&copy[..36]);

@@ -423,7 +423,7 @@ impl Legs {
         let has_unlisted = self.legs.values().any(|leg| !leg.is_listed());
         let check = has_unlisted.then(|| now + UNLISTED_IDLE_MAX);
         let of_cores = self.in_flight_table.next_due().min(self.departure.next_due());
-        let session = Some(self.session_due).filter(|_| !self.is_closing);
+        let session = (!self.is_closing).then_some(self.session_due);
         let due = [retry, check, session].into_iter().flatten().fold(of_cores, Moment::min);
         if self.armed <= now || due < self.armed {
             self.armed = due;

@@ -45,7 +45,7 @@ impl PeerReports {
     pub(crate) fn review(&self) {
         let transitions = self.registry.cluster().handle().recent_transitions();
         self.backlogs.set_own(self.registry.backlog(), transitions.first().map_or(0, |it| it.at));
-        if self.rounds_to_skip.fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1)).is_err() {
+        if self.rounds_to_skip.try_update(Relaxed, Relaxed, |it| it.checked_sub(1)).is_err() {
             let period = self.registry.cluster().handle().watch_period(Duration::from_secs(1));
             self.rounds_to_skip.store(period.as_secs() - 1, Relaxed);
             self.review_stops();

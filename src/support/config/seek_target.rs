@@ -27,7 +27,7 @@ fn seek_target_in(text: &str, now: i64, zone: impl Fn() -> TimeZone) -> Option<T
         return Some(Target::Time(now.saturating_sub(i64::try_from(ago.as_nanos()).ok()?)));
     }
     let local = || {
-        let today = Timestamp::from_nanosecond(now.into()).ok()?.to_zoned(zone()).date();
+        let today = Timestamp::from_nanosecond(now.into()).ok()?.to_zoned_datetime(zone()).date();
         let time = match text {
             "yesterday" => today.yesterday().ok()?.into(),
             _ => text.parse::<DateTime>().ok()?,

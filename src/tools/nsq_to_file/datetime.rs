@@ -1,6 +1,6 @@
 //! `-datetime-format`: dates and times in the names of files.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// The directives of a format, each with a pattern for its texts.
 ///
@@ -62,7 +62,7 @@ impl DateTimeFormat {
     }
 
     /// The text for a time.
-    pub(super) fn at(&self, time: &Zoned) -> String {
+    pub(super) fn at(&self, time: &ZonedDateTime) -> String {
         time.strftime(&self.format).to_string()
     }
 
@@ -76,7 +76,7 @@ impl DateTimeFormat {
 mod tests {
     use super::*;
 
-    fn december() -> Zoned {
+    fn december() -> ZonedDateTime {
         "2026-12-05T15:04:09-05:00[America/New_York]".parse().unwrap()
     }
 

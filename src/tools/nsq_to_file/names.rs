@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use regex::Regex;
 
 use super::datetime::DateTimeFormat;
@@ -91,7 +91,7 @@ impl FileNames {
     }
 
     /// The name at a time.
-    pub(super) fn at(&self, time: &Zoned) -> DatedName {
+    pub(super) fn at(&self, time: &ZonedDateTime) -> DatedName {
         let format = self.format.replace("<PID>", &self.pid.to_string());
         DatedName(format.replace("<DATETIME>", &self.datetime.at(time)))
     }
@@ -191,7 +191,7 @@ mod tests {
         }
     }
 
-    fn noon() -> Zoned {
+    fn noon() -> ZonedDateTime {
         "2026-12-05T12:00:00+00:00[UTC]".parse().unwrap()
     }
 

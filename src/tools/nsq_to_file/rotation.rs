@@ -2,21 +2,21 @@
 
 use std::time::{Duration, Instant};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use super::names::DatedName;
 
 /// The time on both clocks. File names follow the wall clock, intervals the steady one.
 #[derive(Clone, Debug)]
 pub(super) struct Now {
-    pub(super) wall: Zoned,
+    pub(super) wall: ZonedDateTime,
     pub(super) steady: Instant,
 }
 
 impl Now {
     /// Reads the clocks.
     pub(super) fn read() -> Self {
-        Self { wall: Zoned::now(), steady: Instant::now() }
+        Self { wall: ZonedDateTime::now(), steady: Instant::now() }
     }
 }
 
@@ -72,7 +72,7 @@ mod tests {
             has_revisions: false,
         };
         let names = FileNames::new(&names, "t").unwrap();
-        let noon: Zoned = "2026-12-05T12:00:00+00:00[UTC]".parse().unwrap();
+        let noon: ZonedDateTime = "2026-12-05T12:00:00+00:00[UTC]".parse().unwrap();
         let one = names.at(&(&noon + Duration::from_secs(3600)));
         let noon = names.at(&noon);
         let start = Instant::now();

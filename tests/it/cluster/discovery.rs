@@ -11,9 +11,9 @@ use crate::support::{Cluster, FixedPorts, Nsqd, eventually, for_a_while, get, po
 #[test]
 fn any_node_answers_lookup_for_topics_of_all_nodes() {
     let cluster = Cluster::of(3);
-    for index in 0..3 {
-        cluster.nodes[index].create_channel("shared", &format!("c{index}"));
-        cluster.nodes[index].create_channel(&format!("only{index}"), "c");
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        node.create_channel("shared", &format!("c{index}"));
+        node.create_channel(&format!("only{index}"), "c");
     }
     cluster.wait_for_lookup("shared", &[0, 1, 2], &[0, 1, 2]);
     for index in 0..3 {

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::axis::{Axis, Unit};
 use super::marks::symbol;
@@ -122,7 +122,7 @@ impl<'a> Canvas<'a> {
     }
 
     /// The chart, with the last values above it.
-    pub(super) fn draw(&self, chart: &Chart) -> Markup {
+    pub(super) fn draw(&self, chart: &Chart) -> Html {
         let values = Vec::from_iter(chart.lines.iter().map(|line| self.values(chart, line)));
         let highest = values.iter().flatten().flatten().copied().fold(0.0, f64::max);
         let axis = Axis::up_to(highest, chart.unit);
@@ -184,7 +184,7 @@ impl<'a> Canvas<'a> {
 
     /// Shows the outages, and the times for which some or all nodes are missing. A node that fails
     /// is missing from the whole chart, so only a thin bar shows that.
-    fn shading(&self) -> Markup {
+    fn shading(&self) -> Html {
         let part = |index: f64| (index / self.last_index() as f64).clamp(0.0, 1.0);
         html! { g {
             @for run in self.runs.iter().filter(|run| run.coverage != Coverage::All) {
@@ -208,7 +208,7 @@ impl<'a> Canvas<'a> {
         } }
     }
 
-    fn time_axis(&self) -> Markup {
+    fn time_axis(&self) -> Html {
         let fits = |interval: &i64| interval * TIME_LABELS_MAX >= self.timeline.seconds();
         let intervals = LABEL_INTERVALS.map(|minutes| 60 * minutes);
         let interval = intervals.into_iter().find(fits).unwrap_or(self.timeline.seconds());
@@ -221,7 +221,7 @@ impl<'a> Canvas<'a> {
         } }
     }
 
-    fn marks(&self) -> Markup {
+    fn marks(&self) -> Html {
         html! { g {
             @for event in self.timeline.events() {
                 @let is_failure = event.kind == EventKind::Down;

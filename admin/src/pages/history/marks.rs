@@ -1,6 +1,6 @@
 //! The events of a timeline: their symbols in the charts, and the list that explains them.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::history::{Event, EventKind};
 use crate::words::{Clock, counted};
@@ -9,7 +9,7 @@ use crate::words::{Clock, counted};
 const SHOWN_MAX: usize = 5;
 
 /// A symbol around the origin. Each kind has its own shape, so that colour is not needed.
-pub(super) fn symbol(kind: EventKind) -> Markup {
+pub(super) fn symbol(kind: EventKind) -> Html {
     let (class, shape) = match kind {
         EventKind::Started | EventKind::Up => ("came", "M0-4.5L5 4H-5Z"),
         EventKind::Down => ("failed", "M0 4.5L5-4H-5Z"),
@@ -22,7 +22,7 @@ pub(super) fn symbol(kind: EventKind) -> Markup {
 }
 
 /// The events, the newest first.
-pub(super) fn list(events: &[Event], clock: &Clock) -> Markup {
+pub(super) fn list(events: &[Event], clock: &Clock) -> Html {
     let (earlier, newest) = events.split_at(events.len().saturating_sub(SHOWN_MAX));
     let items = |events: &[Event]| {
         html! { ul class="events" {

@@ -39,7 +39,7 @@ impl World<'_> {
         }
         let draw = Domain::new(self.plan.seed, "keys").draw(&[index as u64, node.starts.into()]);
         let mut nonce_seed = [0; KEY_BYTES];
-        for (at, word) in nonce_seed.chunks_exact_mut(8).enumerate() {
+        for (at, word) in nonce_seed.as_chunks_mut::<8>().0.iter_mut().enumerate() {
             word.copy_from_slice(&draw.bits(at as u64).to_le_bytes());
         }
         cluster.set_keys(node.clock.read(now), ring, nonce_seed);

@@ -61,9 +61,12 @@ impl World<'_> {
     pub(super) fn link(&mut self, kind: u8, index: usize, payload: u64) {
         let mut bytes = [0; 32];
         let node = (index as u64) << 8 | u64::from(kind);
-        for (place, word) in
-            bytes.chunks_exact_mut(8).zip([self.now, self.stats.events, node, payload])
-        {
+        for (place, word) in bytes.as_chunks_mut::<8>().0.iter_mut().zip([
+            self.now,
+            self.stats.events,
+            node,
+            payload,
+        ]) {
             place.copy_from_slice(&word.to_le_bytes());
         }
         self.hash = xxh3_64_with_seed(&bytes, self.hash);

@@ -233,7 +233,7 @@ impl<D: Disk> TopicLog<D> {
 mod tests {
     use std::sync::Arc;
 
-    use grapevine_storage::{Disk as _, MemoryDisk};
+    use grapevine_storage::MemoryDisk;
 
     use super::*;
     use crate::Seek;

@@ -55,8 +55,10 @@ impl Header {
 
     /// Reads either copy. `None` if both are damaged.
     pub(super) fn decode(file: &[u8]) -> io::Result<Option<Self>> {
-        let is_whole = |copy: &&[u8]| copy[..4] == MAGIC && u32_at(copy, 28) == crc32c(&copy[..28]);
-        let Some(copy) = file.chunks_exact(HEADER_COPY_BYTES).take(2).find(is_whole) else {
+        let is_whole = |copy: &&[u8; HEADER_COPY_BYTES]| {
+            copy[..4] == MAGIC && u32_at(*copy, 28) == crc32c(&copy[..28])
+        };
+        let Some(copy) = file.as_chunks().0.iter().take(2).find(is_whole) else {
             return Ok(None);
         };
         let version = u32_at(copy, 4);

@@ -215,7 +215,7 @@ impl Server {
 fn basic(user: &str) -> String {
     let (name, password) = user.split_once(':').unwrap_or((user, ""));
     let name = percent_decode_str(name);
-    let plain: Vec<u8> = name.chain([b':']).chain(percent_decode_str(password)).collect();
+    let plain: Vec<u8> = name.chain(*b":").chain(percent_decode_str(password)).collect();
     format!("Basic {}", BASE64.encode(&plain))
 }
 

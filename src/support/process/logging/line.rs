@@ -3,7 +3,7 @@
 use std::fmt::{Debug, Write as _};
 
 use grapevine_config::{LogFormat, LogStyle};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 
@@ -84,7 +84,7 @@ fn text<'a>(
     phrase: &str,
     fields: impl Iterator<Item = &'a (&'static str, Value)>,
 ) -> String {
-    let time = Zoned::now().strftime("%Y/%m/%d %H:%M:%S.%6f");
+    let time = ZonedDateTime::now().strftime("%Y/%m/%d %H:%M:%S.%6f");
     let phrase = phrase.replace(char::is_control, " ");
     let mut line = format!("{prefix}{time} {level}: {phrase}");
     for (name, value) in fields {

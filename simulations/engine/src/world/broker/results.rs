@@ -145,7 +145,7 @@ impl World<'_> {
             None => names::topic(topic).to_string(),
         };
         let topics = Vec::from_iter((0..b.topics).map(name_of));
-        let single_replica = Some(b.redundancy.single_replica()).filter(|_| b.most_replicas() > 1);
+        let single_replica = (b.most_replicas() > 1).then(|| b.redundancy.single_replica());
         let results = Results {
             single_replica_s: single_replica.as_ref().map(Duration::as_secs_f64),
             takeovers: b.redundancy.takeovers().to_vec(),
