@@ -13,7 +13,7 @@ permissions:
   contents: read
 
 env:
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   PARTS: ${{ inputs.parts }}
 
 jobs:
@@ -23,7 +23,7 @@ jobs:
     timeout-minutes: 355
     container:
       # The same as in test.yml.
-      image: golang:1.26.7-bookworm
+      image: golang:1.27.5-bookworm
       options: --privileged --init --shm-size 1g --ulimit nofile=65536
       volumes:
         - /lib/modules:/lib/modules:ro

@@ -11,7 +11,7 @@ permissions:
 
 env:
   # Pinned, so that a new lint of a new Rust fails no change that has nothing to do with it.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   test:
@@ -28,7 +28,7 @@ jobs:
     timeout-minutes: 120
     container:
       # Debian 12 with git and Go. `.ci/run` installs the rest.
-      image: golang:1.26.7-bookworm
+      image: golang:1.27.5-bookworm
       # Tests make namespaces of their own, and some wait for orphans to end. Chromium needs more than Docker's 64 MB of
       # shared memory, and clusters need more than 1,024 open files.
       options: --privileged --init --shm-size 1g --ulimit nofile=65536

@@ -25,8 +25,8 @@ type Refused string
 func (reason Refused) Error() string { return string(reason) }
 
 func isRefused(err error) bool {
-	var reason Refused
-	return errors.As(err, &reason)
+	_, ok := errors.AsType[Refused](err)
+	return ok
 }
 
 // ErrUnavailable says that no gateway has confirmed a request in time. It may still have been carried out.

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -142,16 +141,11 @@ func (w *wire) readAnswer() ([]byte, error) {
 }
 
 func (w *wire) readFrame() (kind int32, content []byte, err error) {
-	size, err := w.reader.Peek(4)
-	switch {
-	case errors.Is(err, io.EOF):
-		return 0, nil, errClosed
-	case err != nil:
-		return 0, nil, err
-	case binary.BigEndian.Uint32(size) > frameBytesMax:
-		return 0, nil, errors.New("the server does not speak NSQ's protocol")
+	kind, content, err = nsq.ReadUnpackedResponse(w.reader, frameBytesMax)
+	if errors.Is(err, io.EOF) {
+		err = errClosed
 	}
-	return nsq.ReadUnpackedResponse(w.reader)
+	return kind, content, err
 }
 
 // encode returns the size of the command.

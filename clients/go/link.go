@@ -35,12 +35,7 @@ type link struct {
 }
 
 func (l *link) setCredit(credit int) {
-	if credit < 0 {
-		credit = 0
-	}
-	if credit > l.wire.creditMax {
-		credit = l.wire.creditMax
-	}
+	credit = min(max(credit, 0), l.wire.creditMax)
 	if credit != l.credit && !l.isStopping && l.isOpen() {
 		l.credit = credit
 		l.send(nsq.Ready(credit))

@@ -2,7 +2,7 @@ package grapevine
 
 import (
 	"context"
-	"math/rand"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -44,7 +44,7 @@ type subscription struct {
 func (s *subscription) maintain(ctx context.Context) error {
 	gateways := s.settings.gateways
 	// Workers begin at random, so that they spread over the gateways.
-	next := rand.New(rand.NewSource(time.Now().UnixNano())).Intn(len(gateways))
+	next := rand.IntN(len(gateways))
 	failures := 0
 	hasSubscribed := false
 	for ; ctx.Err() == nil; _ = sleep(ctx, checkInterval) {
@@ -178,11 +178,9 @@ func (s *subscription) shareCredit() {
 
 func (s *subscription) closeLink(l *link) {
 	l.stop()
-	s.closing.Add(1)
-	go func() {
-		defer s.closing.Done()
+	s.closing.Go(func() {
 		l.closeWhenStopped()
-	}()
+	})
 }
 
 func (s *subscription) jobs() []*delivery {

@@ -157,10 +157,7 @@ func (r *run) handle(job *delivery) {
 		job.answer = nsq.Requeue(message.ID, 0)
 	case errors.As(err, &delay):
 		r.settings.log.Printf("%s is deferred in attempt %d: %v", message.ID, message.Attempts, err)
-		if delay < 0 {
-			delay = 0
-		}
-		job.answer = nsq.Requeue(message.ID, time.Duration(delay))
+		job.answer = nsq.Requeue(message.ID, time.Duration(max(delay, 0)))
 	default:
 		r.settings.log.Printf("%s failed in attempt %d: %v", message.ID, message.Attempts, err)
 	}
@@ -186,25 +183,20 @@ func (r *run) work(job *delivery) error {
 
 // callHandler turns a panic into an error, and unwraps Hopeless and RetryAfter.
 func (r *run) callHandler(job *delivery) (err error) {
-	hasReturned := false
 	defer func() {
-		// Before Go 1.21, recover cannot tell panic(nil) from no panic.
-		if cause := recover(); !hasReturned {
+		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic of the type %T: %v\n%s", cause, cause, debug.Stack())
 		}
 	}()
 	message := job.message
 	err = r.Handler(job.ctx, Job{Body: message.Body, ID: string(message.ID[:]), Attempt: int(message.Attempts)})
 	// The methods of an error are the application's too, and those of a nil pointer may panic.
-	var reason Hopeless
-	var delay RetryAfter
-	switch {
-	case errors.As(err, &reason):
-		err = reason
-	case errors.As(err, &delay):
-		err = delay
+	if reason, ok := errors.AsType[Hopeless](err); ok {
+		return reason
 	}
-	hasReturned = true
+	if delay, ok := errors.AsType[RetryAfter](err); ok {
+		return delay
+	}
 	return err
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 func resultOf(err error) error {
-	r := run{Worker: Worker{Handler: func(context.Context, Job) error { return err }}}
+	r := run{Handler: func(context.Context, Job) error { return err }}
 	return r.callHandler(&delivery{message: &nsq.Message{}})
 }
 

@@ -1,12 +1,15 @@
 module emails
 
-go 1.19
-
-require grapevine v0.0.0
+go 1.27
 
 require (
-	github.com/golang/snappy v0.0.1 // indirect
-	github.com/nsqio/go-nsq v1.1.0 // indirect
+	github.com/nsqio/go-nsq v1.2.0
+	grapevine v0.0.0
+)
+
+require (
+	github.com/golang/snappy v1.0.0 // indirect
+	golang.org/x/sync v0.25.0 // indirect
 )
 
 replace grapevine => ../../clients/go

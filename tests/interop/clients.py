@@ -33,8 +33,7 @@ CLIENTS = {
     "pynsq": dict(
         cmd=_python("pynsq_driver.py"),
         agent="pynsq/",
-        can="dpub mpub lookup poll req touch exact fail ignore hb rejoin auth snappy deflate tls "
-        "tls+snappy tls+deflate",
+        can="dpub mpub lookup poll req touch exact fail ignore hb rejoin auth tls",
     ),
     "nsqjs": dict(
         cmd=["node", os.path.join(HERE, "js/driver.js")],

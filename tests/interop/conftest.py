@@ -132,5 +132,5 @@ def new_cluster():
         c.close()
 
 
-assert sys.version_info[:2] >= (3, 11), "Python 3.11 is needed"
+assert sys.version_info[:2] >= (3, 15), "Python 3.15 is needed"
 assert os.name == "posix"

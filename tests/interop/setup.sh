@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # setup.sh: installs the stock clients and pytest into $INTEROP_ENV (default: target/ci/interop).
-# It needs Python 3.11 with venv, and npm; Go is optional.
+# It needs Python 3.15 with venv, and npm; Go is optional.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 env=$(realpath -m "${INTEROP_ENV:-$here/../../target/ci/interop}")
 mkdir -p "$env"
-python=${PYTHON:-python3.11}
+python=${PYTHON:-python3.15}
 
 if [ ! -x "$env/venv/bin/python" ]; then
   "$python" -m venv "$env/venv"
 fi
-"$env/venv/bin/python" -c 'import sys; assert sys.version_info[:2] == (3, 11), sys.version'
+"$env/venv/bin/python" -c 'import sys; assert sys.version_info[:2] >= (3, 15), sys.version'
 "$env/venv/bin/pip" install -q --disable-pip-version-check -r "$here/requirements.txt"
 
 mkdir -p "$env/js"

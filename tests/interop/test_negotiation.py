@@ -9,7 +9,7 @@ def test_snappy(client, cluster3):
     S.negotiate(client, cluster3, ["snappy"])
 
 
-@with_clients("deflate", but=("nsqjs", "pynsq"))
+@with_clients("deflate", but=("nsqjs",))
 def test_deflate(client, cluster3):
     S.negotiate(client, cluster3, ["deflate"])
 
@@ -19,7 +19,7 @@ def test_tls(client, tls, certs):
     S.negotiate(client, tls, ["tls"], certs)
 
 
-@with_clients("tls+snappy", but=("pynsq",))
+@with_clients("tls+snappy")
 def test_tls_snappy(client, tls, certs):
     S.negotiate(client, tls, ["tls", "snappy"], certs)
 

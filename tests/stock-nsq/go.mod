@@ -2,6 +2,7 @@
 // `go install PACKAGE@VERSION` refuses NSQ because of its `replace` line, which is repeated here.
 module grapevine/tests/stock-nsq
 
+// This line also chooses the defaults of Go's library, which must be those that NSQ was released with.
 go 1.19
 
 require github.com/nsqio/nsq v1.3.0

@@ -56,4 +56,8 @@ function isName(text) {
   return typeof text === 'string' && text.length <= 64 && /^[.\w-]+(#ephemeral)?$/.test(text)
 }
 
-module.exports = { ATTEMPT_MS, RETRY_PAUSE_MS, Cluster, Gateway, isName }
+exports.ATTEMPT_MS = ATTEMPT_MS
+exports.RETRY_PAUSE_MS = RETRY_PAUSE_MS
+exports.Cluster = Cluster
+exports.Gateway = Gateway
+exports.isName = isName

@@ -41,7 +41,7 @@ function publishCommand(topic, body, options) {
 function bytesOf(body) {
   if (body === undefined || body === null) return ''
   if (typeof body === 'string') {
-    if (/\p{Surrogate}/u.test(body)) throw new Refused('E_BAD_MESSAGE the text has half a character')
+    if (!body.isWellFormed()) throw new Refused('E_BAD_MESSAGE the text has half a character')
     return body
   }
   if (isAnyArrayBuffer(body)) return Buffer.from(new Uint8Array(body))
@@ -61,4 +61,4 @@ function unlessLost(_, value) {
   return value
 }
 
-module.exports = { publishCommand }
+exports.publishCommand = publishCommand

@@ -141,7 +141,7 @@ class Connection {
   /** @param {import('./cluster').Cluster} cluster */
   async #open(cluster) {
     const { host, tcpPort } = this.gateway
-    this.#use(net.connect({ host, port: tcpPort, noDelay: true, autoSelectFamily: true }))
+    this.#use(net.connect({ host, port: tcpPort, noDelay: true }))
     const offer = JSON.parse(String(await this.#exchange(greeting(cluster))))
     if (cluster.tls && !offer.tls_v1) throw new Error('the gateway offers no TLS, which a CA file needs')
     if (offer.auth_required && !cluster.secret) throw new Refused('E_AUTH_FIRST the gateway needs a secret')
@@ -162,7 +162,7 @@ class Connection {
   #use(socket) {
     this.#socket = socket
     this.#frames = new FrameBuffer()
-    socket.on('data', (data) => this.#read(data))
+    socket.on('data', (/** @type {Buffer} */ data) => this.#read(data))
     socket.on('error', (error) => this.close(new Error(textOf(error))))
     socket.on('close', () => this.close())
   }
@@ -270,4 +270,7 @@ function greeting(cluster) {
   return Buffer.concat([Buffer.from(`${wire.MAGIC_V2}IDENTIFY\n`), size, Buffer.from(settings)])
 }
 
-module.exports = { TICK_MS, Connection, Request, failAll }
+exports.TICK_MS = TICK_MS
+exports.Connection = Connection
+exports.Request = Request
+exports.failAll = failAll

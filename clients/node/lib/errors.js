@@ -34,4 +34,9 @@ function textOf(error) {
   return error instanceof Error ? error.message : String(error)
 }
 
-module.exports = { Hopeless, QueueFull, Refused, RetryAfter, Unavailable, textOf }
+exports.Hopeless = Hopeless
+exports.QueueFull = QueueFull
+exports.Refused = Refused
+exports.RetryAfter = RetryAfter
+exports.Unavailable = Unavailable
+exports.textOf = textOf

@@ -157,4 +157,5 @@ class HttpApi {
   }
 }
 
-module.exports = { Call, HttpApi }
+exports.Call = Call
+exports.HttpApi = HttpApi

@@ -107,4 +107,5 @@ class Link {
   }
 }
 
-module.exports = { Delivery, Link }
+exports.Delivery = Delivery
+exports.Link = Link

@@ -39,4 +39,4 @@ class Places {
   }
 }
 
-module.exports = { Places }
+exports.Places = Places

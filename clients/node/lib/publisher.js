@@ -116,4 +116,4 @@ class Publisher {
   }
 }
 
-module.exports = { Publisher }
+exports.Publisher = Publisher

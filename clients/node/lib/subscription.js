@@ -164,4 +164,5 @@ function countJobs(links) {
   return links.reduce((count, link) => count + link.jobs.size, 0)
 }
 
-module.exports = { CHECK_INTERVAL_MS, Subscription }
+exports.CHECK_INTERVAL_MS = CHECK_INTERVAL_MS
+exports.Subscription = Subscription

@@ -171,4 +171,4 @@ class Run {
   }
 }
 
-module.exports = { Worker }
+exports.Worker = Worker

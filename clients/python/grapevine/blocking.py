@@ -56,7 +56,7 @@ class BlockingPublisher:
                 pass
         self._publish_on(_Connection(self._cluster, gateway), command)
 
-    def _publish_on(self, connection: "_Connection", command: bytes) -> None:
+    def _publish_on(self, connection: _Connection, command: bytes) -> None:
         is_usable = False
         try:
             connection.request(command)
@@ -70,7 +70,7 @@ class BlockingPublisher:
             else:
                 connection.close()
 
-    def _take_idle(self, gateway: Gateway | None) -> "_Connection | None":
+    def _take_idle(self, gateway: Gateway | None) -> _Connection | None:
         """Returns a usable connection to this gateway, and closes the others that it meets."""
         with suppress(IndexError):
             while True:

@@ -26,7 +26,7 @@ class Gateway:
     http_port: int
 
     @classmethod
-    def parse(cls, address: str) -> "Gateway":
+    def parse(cls, address: str) -> Gateway:
         parts = re.fullmatch(r"(\[[^\]]+\]|[^:\[\]/\s]+)(?::(\d+))?(?::(\d+))?", address.strip())
         if parts:
             tcp_port = int(parts[2] or 4155)

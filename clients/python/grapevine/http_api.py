@@ -9,15 +9,13 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlencode
 
 from .cluster import ATTEMPT_TIME, Cluster, Gateway
 from .errors import Refused
 from .rotation import Rotation
 from .threads import Threads
-
-T = TypeVar("T")
 
 # A gateway may search for a job for 20 s.
 REQUEST_TIME = 25.0
@@ -83,7 +81,7 @@ class Call:
         self._api = api
         self._deadline = time.monotonic() + seconds
 
-    async def in_thread(self, function: Callable[..., T], *arguments: object) -> T:
+    async def in_thread[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Runs a function whose first argument is this call."""
         try:
             return await _requesters.run(lambda: function(self, *arguments))

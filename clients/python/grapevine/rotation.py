@@ -2,12 +2,9 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from .cluster import RETRY_PAUSE, Cluster, Gateway, log
 from .errors import QueueFull, Unavailable
-
-T = TypeVar("T")
 
 
 class Rotation:
@@ -17,7 +14,7 @@ class Rotation:
         self._gateways = cluster.gateways
         self._current = 0
 
-    def repeat(self, attempt: Callable[[Gateway], T], is_over: Callable[[], bool]) -> T:
+    def repeat[T](self, attempt: Callable[[Gateway], T], is_over: Callable[[], bool]) -> T:
         """Repeats an attempt that raises an `OSError`. Raises `Unavailable` when its time `is_over`."""
         while True:
             index = self._current

@@ -11,12 +11,10 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import Any, TypeVar, cast
-
-T = TypeVar("T")
+from typing import Any, cast
 
 # The result of a call, and what it has raised. A future of asyncio cannot carry every exception.
-_Outcome = tuple[Any, BaseException | None]
+type _Outcome = tuple[Any, BaseException | None]
 
 
 class Threads:
@@ -26,7 +24,7 @@ class Threads:
         self._count_max = count_max
         self._begin_anew()
 
-    async def run(self, call: Callable[[], T]) -> T:
+    async def run[T](self, call: Callable[[], T]) -> T:
         # A child process has none of its parent's threads.
         if self._pid != os.getpid():
             self._begin_anew()

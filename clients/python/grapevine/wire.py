@@ -83,7 +83,7 @@ class Terms:
     job_timeout: float
 
     @classmethod
-    def accept(cls, answer: bytes, cluster: Cluster, peer: str) -> "Terms":
+    def accept(cls, answer: bytes, cluster: Cluster, peer: str) -> Terms:
         """Raises an error unless the connection to the IP address `peer` may go on."""
         try:
             offer = json.loads(answer)
@@ -119,7 +119,7 @@ class Publish(NamedTuple):
     is_deferred: bool
 
     @classmethod
-    def of(cls, topic: str, body: bytes | str, delay: float, key: str, id: str) -> "Publish":
+    def of(cls, topic: str, body: bytes | str, delay: float, key: str, id: str) -> Publish:
         """Refuses what it can, because a gateway's refusal closes the connection."""
         if not is_name(topic):
             raise Refused(f"E_BAD_TOPIC {topic!r} is not a valid name")

@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import math
 import signal
+from annotationlib import Format
 from collections.abc import Callable
 from typing import cast
 
@@ -94,7 +95,8 @@ def _stop_all() -> None:
 
 def _with_job(handler: Handler | JobHandler) -> JobHandler:
     try:
-        inspect.signature(handler).bind(b"")
+        # An annotation may name a type that is imported only for checkers.
+        inspect.signature(handler, annotation_format=Format.FORWARDREF).bind(b"")
     except TypeError:
         return cast(JobHandler, handler)
     return lambda body, job: cast(Handler, handler)(body)

@@ -3,13 +3,16 @@
 import os
 import tempfile
 import unittest
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 from grapevine import Cluster, Job, Refused, Worker
 from grapevine.cluster import Gateway
 from grapevine.wire import Publish
 from grapevine.worker import _with_job
+
+if TYPE_CHECKING:
+    from email.headerregistry import Address
 
 
 class Arguments(unittest.TestCase):
@@ -31,7 +34,7 @@ class Arguments(unittest.TestCase):
     def test_a_handler_gets_the_job_only_if_it_needs_two_arguments(self) -> None:
         got: list[object] = []
 
-        def with_an_option(body: bytes, sender: str = "shop") -> None:
+        def with_an_option(body: bytes, sender: Address | str = "shop") -> None:
             got.append(sender)
 
         def with_the_job(body: bytes, job: Job) -> None:

@@ -70,7 +70,7 @@ class Driver:
             async def mistake() -> None:
                 print(name[len(name)])
 
-            # Before Python 3.13, this leaves a mark of cancellation on the handler's task.
+            # This cancels the handler's own task for a moment.
             async with asyncio.TaskGroup() as group:
                 group.create_task(mistake())
 

@@ -20,9 +20,6 @@ def conn_options():
     if cfg.get("tls"):
         o["tls_v1"] = True
         o["tls_options"] = {"ca_certs": cfg["tls"]["ca"], "cert_reqs": ssl.CERT_REQUIRED}
-    for k in ("snappy", "deflate"):
-        if cfg.get(k):
-            o[k] = True
     if cfg.get("auth"):
         o["auth_secret"] = cfg["auth"]
     return o

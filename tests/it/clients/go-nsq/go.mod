@@ -1,7 +1,10 @@
 module grapevine-foreign-client
 
-go 1.17
+go 1.27
 
-require github.com/nsqio/go-nsq v1.1.0
+require github.com/nsqio/go-nsq v1.2.0
 
-require github.com/golang/snappy v0.0.1 // indirect
+require (
+	github.com/golang/snappy v1.0.0 // indirect
+	golang.org/x/sync v0.25.0 // indirect
+)
