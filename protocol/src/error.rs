@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Write as _};
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
+
 /// A refused command.
 ///
 /// [`payload`](Self::payload) is the data of the error frame, byte for byte. `Display` is the same
@@ -323,11 +325,10 @@ fn quote_char(quoted: &mut String, character: char) {
     }
 }
 
-/// Whether Go prints `character` unescaped. The `a` before it keeps the standard library from
-/// escaping a combining accent.
+/// Whether Go prints a `character` beyond ASCII unescaped. Source: `IsPrint`, strconv/quote.go.
 fn is_printable(character: char) -> bool {
-    let text = String::from_iter(['a', character]);
-    !text.escape_debug().skip(1).any(|escaped| escaped == '\\')
+    let group = character.general_category_group();
+    !matches!(group, GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other)
 }
 
 #[cfg(test)]
