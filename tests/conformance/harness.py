@@ -829,7 +829,9 @@ class Certs:
 
     def _self_signed(self, name, cn):
         self._run(
-            f"req -x509 -newkey rsa:2048 -nodes -days 30 -sha256 -subj '/CN={cn}' -keyout {name}.key -out {name}.pem"
+            f"req -x509 -newkey rsa:2048 -nodes -days 30 -sha256 -subj '/CN={cn}' -keyout {name}.key -out {name}.pem "
+            # Python refuses a CA without this.
+            "-addext keyUsage=keyCertSign,digitalSignature,keyEncipherment"
         )
         return self._pair(name)
 
