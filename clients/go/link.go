@@ -15,6 +15,7 @@ type delivery struct {
 	message *nsq.Message
 	// What the gateway is told at the end. At first that is to deliver the job again.
 	answer *nsq.Command
+	isDone bool
 	// It ends when the job is aborted.
 	ctx   context.Context
 	abort context.CancelFunc

@@ -147,14 +147,19 @@ func (s *subscription) receive(l *link, message *nsq.Message) {
 }
 
 func (s *subscription) end(l *link, job *delivery) {
+	// With the mutex, no touch can follow the answer.
+	s.mutex.Lock()
 	job.abort()
+	s.mutex.Unlock()
+	l.send(job.answer)
+	// The next job is on its way meanwhile.
+	if job.isDone {
+		s.settings.log.Printf("%s is done", job.message.ID)
+	}
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	if l.jobs[job] {
-		delete(l.jobs, job)
-		l.send(job.answer)
-		s.shareCredit()
-	}
+	delete(l.jobs, job)
+	s.shareCredit()
 }
 
 // shareCredit needs the mutex.
@@ -209,7 +214,6 @@ func (s *subscription) close() {
 	s.isClosed = true
 	for _, l := range s.links {
 		for job := range l.jobs {
-			delete(l.jobs, job)
 			l.send(nsq.Requeue(job.message.ID, 0))
 		}
 		s.closeLink(l)

@@ -177,7 +177,7 @@ func (r *run) work(job *delivery) error {
 	if job.ctx.Err() != nil {
 		return errAborted
 	}
-	r.settings.log.Printf("%s is done", job.message.ID)
+	job.isDone = true
 	return nil
 }
 

@@ -12,6 +12,7 @@ const { QueueFull, Refused, textOf } = require('./errors')
 
 // Times are counted in ticks. A blocked event loop misses them, and so does not blame the gateway.
 const TICK_MS = 250
+const GATHER_MS = 1
 // A link that is slower counts as dead.
 const BYTES_PER_MS_MIN = 32
 
@@ -78,6 +79,7 @@ class Connection {
   #sent = []
   #sentBytes = 0
   #willSend = false
+  #flushedAt = 0
   #timer
 
   /**
@@ -116,6 +118,20 @@ class Connection {
   /** @param {Buffer} command */
   send(command) {
     if (this.#socket.writable) this.#socket.write(command)
+    this.#flush()
+  }
+
+  /** Lets commands that follow each other quickly share a system call. @param {Buffer} command */
+  sendSoon(command) {
+    if (performance.now() - this.#flushedAt > GATHER_MS || !this.#socket.writable) {
+      this.send(command)
+      return
+    }
+    if (!this.#socket.writableCorked) {
+      this.#socket.cork()
+      setImmediate(() => this.#flush())
+    }
+    this.#socket.write(command)
   }
 
   /** Resolves when the gateway has read all that was sent. */
@@ -171,6 +187,11 @@ class Connection {
   #exchange(command) {
     if (command) this.send(command)
     return new Promise((resolve) => (this.#onHandshakeAnswer = resolve))
+  }
+
+  #flush() {
+    this.#socket.uncork()
+    this.#flushedAt = performance.now()
   }
 
   #tick() {

@@ -12,11 +12,11 @@ class Delivery {
   isAborted = false
   /** It takes long to make, and most handlers do without. @type {AbortController | undefined} */
   #controller
-  #connection
+  #link
 
-  /** @param {import('./connection').Connection} connection @param {Buffer} content */
-  constructor(connection, content) {
-    this.#connection = connection
+  /** @param {Link} link @param {Buffer} content */
+  constructor(link, content) {
+    this.#link = link
     /** @type {string} */
     this.id = wire.unpackMessageId(content)
     /** @type {bigint} */
@@ -39,11 +39,13 @@ class Delivery {
   }
 
   finish() {
-    this.#connection.send(wire.finish(this.id))
+    const { connection, jobs } = this.#link
+    if (jobs.size > 1) connection.sendSoon(wire.finish(this.id))
+    else connection.send(wire.finish(this.id))
   }
 
   requeue(delayMs = 0) {
-    this.#connection.send(wire.requeue(this.id, delayMs))
+    this.#link.connection.send(wire.requeue(this.id, delayMs))
   }
 }
 

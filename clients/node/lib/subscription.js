@@ -121,7 +121,7 @@ class Subscription {
     this.#opening = null
 
     const link = new Link(connection, this.#cluster.log)
-    connection.onMessage = (content) => this.#receive(link, new Delivery(connection, content))
+    connection.onMessage = (content) => this.#receive(link, new Delivery(link, content))
     this.#links.push(link)
     this.#shareCredit()
   }

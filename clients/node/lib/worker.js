@@ -118,9 +118,7 @@ class Run {
   /** @param {Delivery} job */
   async workAndAnswer(job) {
     try {
-      // A rejected job too keeps its credit until it is finished.
-      if (await this.work(job)) job.finish()
-      else job.requeue()
+      await this.work(job)
     } catch (error) {
       if (error instanceof RetryAfter) {
         job.requeue(Math.max(Math.ceil(error.delayMs), 0))
@@ -132,7 +130,7 @@ class Run {
     }
   }
 
-  /** Resolves to whether the job is to be finished. @param {Delivery} job */
+  /** Answers the job, unless it fails. @param {Delivery} job */
   async work(job) {
     const { body, id, attempt } = job
     const given = {
@@ -148,12 +146,15 @@ class Run {
     } catch (error) {
       if (!(error instanceof Hopeless)) throw error
       await this.reject(job, error.message)
+      // A rejected job too keeps its credit until it is finished.
+      job.finish()
       this.log(`${id} is rejected: ${error.message}`)
-      return true
+      return
     }
     // The handler may have returned early.
+    if (job.isAborted) job.requeue()
+    else job.finish()
     this.log(job.isAborted ? `${id} was aborted in attempt ${attempt}` : `${id} is done`)
-    return !job.isAborted
   }
 
   /** @param {Delivery} job @param {string} reason */

@@ -100,7 +100,9 @@ class _Connection:
 
     def request(self, command: bytes) -> bytes:
         self._used_at = time.monotonic()
-        self._socket.settimeout(wire.answer_time(len(command)))
+        # A change costs a system call.
+        if (seconds := round(wire.answer_time(len(command)))) != self._socket.gettimeout():
+            self._socket.settimeout(seconds)
         self._socket.sendall(command)
         return self._read_answer()
 
