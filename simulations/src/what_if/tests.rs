@@ -183,6 +183,15 @@ fn each_topic_follows_its_own_policies() {
 }
 
 #[test]
+fn after_a_crash_no_message_waits_for_the_next_poll() {
+    let mut cluster = cluster(1, Durability::Kernel);
+    cluster.topics[0].rate = 5.0;
+    cluster.set_gateways(false);
+    let crash = figures(&cluster, "crash-n1");
+    assert!(crash.message_wait_s < 5.0, "{crash:?}");
+}
+
+#[test]
 #[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn what_a_policy_drops_afterwards_hides_no_loss() {
     let mut cluster = cluster(1, Durability::Kernel);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{Fields, Pattern, Pointer, Policies, Policy, Rules, Scope};
+use grapevine_broker::{DEAD_SUFFIX, Fields, Pattern, Pointer, Policies, Policy, Rules, Scope};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{HomeRole, SavedHomes, Term};
@@ -320,13 +320,21 @@ fn simulated_policies(
 ) -> Vec<Policy> {
     let Ok(name) = TopicName::new(&topic.name) else { return Vec::new() };
     let has_home = real.needs_home(&name);
+    // These never have a home, which their simulated names do not tell.
+    let is_homeless = name.is_ephemeral() || name.ends_with(DEAD_SUFFIX);
+    let scope = match () {
+        () if has_home => Some(Scope::Cluster),
+        () if is_homeless => Some(Scope::Node),
+        // With `scope = "node"`, lookup consumers would get no legs.
+        () => real.rules(&name, None).scope,
+    };
     let scaled = |rules: Rules| {
         let by_bytes = rules.max_bytes.map(|bytes| bytes / topic.body_bytes);
         let limit = by_bytes.into_iter().chain(rules.max_messages).min();
         Rules {
             max_bytes: None,
             max_messages: limit.map(|messages| scale.of_limit(messages).max(1)),
-            scope: Some(if has_home { Scope::Cluster } else { Scope::Node }),
+            scope,
             // A run has only a sample of the real messages, and ends before a long backoff does.
             backoff: None,
             max_rate: None,
