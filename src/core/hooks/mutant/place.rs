@@ -148,6 +148,10 @@ impl Mutant {
             ],
             // Consumers must finish whole files during a partition.
             Self::HoldsNothing => return at("broker", BUSY_IN_A_LONG_PARTITION),
+            // Topics must come late, and a power failure would end the promise of the lookup.
+            Self::NamesNoNodeForUnknownTopic => {
+                return at("broker", &["broker.publish=2", "fault.3.kill.disk=keep"]);
+            }
             // In a fleet, some machine is nearly always silent.
             Self::HoldsForEver => return at("broker", &[]),
             // Legs are judged between the faults, and those to a late node last for 150 s.
