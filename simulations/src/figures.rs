@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_format::counted;
 
 use crate::metric::Amount;
-use crate::plan::{Plan, STOCK_POLL};
+use crate::plan::{Plan, STOCK_POLL, named_max_in_flight};
 use crate::results::{Figures, Results};
 use crate::text;
 
@@ -205,7 +205,8 @@ pub(crate) fn consumers(plan: &Plan) -> Option<String> {
         ));
     };
     let mut text = format!("Consumers poll a lookup every {}", text::time(stock.poll));
-    match stock.max_in_flight.or(broker.has_users_topics().then_some(plan.nodes)) {
+    match stock.max_in_flight.or(broker.has_users_topics().then(|| named_max_in_flight(plan.nodes)))
+    {
         Some(count) => text += &format!(", and have a max_in_flight of {count}."),
         None => text += ", and half of them have a max_in_flight of 1.",
     }

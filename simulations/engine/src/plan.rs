@@ -31,7 +31,7 @@ pub use fault::{Class, DiskFate, DiskTrouble, Fault, Partition, Severity, TimedF
 pub use jobs::JobPlan;
 pub use link::{Burst, Delay, Link, LinkRule};
 pub use replays::ReplayPlan;
-pub use stock::{STOCK_POLL, StockConsumers};
+pub use stock::{STOCK_POLL, StockConsumers, named_max_in_flight};
 
 pub use check::{NODES_MAX, Problem, check, problem};
 

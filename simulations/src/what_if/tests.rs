@@ -188,7 +188,7 @@ fn after_a_crash_no_message_waits_for_the_next_poll() {
     cluster.topics[0].rate = 5.0;
     cluster.set_gateways(false);
     let crash = figures(&cluster, "crash-n1");
-    assert!(crash.message_wait_s < 5.0, "{crash:?}");
+    assert!(crash.message_wait_s < 2.0, "{crash:?}");
 }
 
 #[test]
@@ -283,13 +283,11 @@ fn a_guard_that_selects_no_outage_is_refused() {
 
 #[test]
 #[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
-fn stock_consumers_miss_a_restarted_node_until_their_next_lookup_and_a_gateway_does_not() {
+fn stock_consumers_that_lose_all_nodes_wait_for_their_next_lookup_and_a_gateway_does_not() {
     let mut cluster = cluster(2, Durability::Kernel);
     assert!(figures(&cluster, "rolling-restart").message_wait_s < 3.0);
     cluster.set_gateways(false);
-    for name in ["rolling-restart", "crash-n1"] {
-        assert!(figures(&cluster, name).message_wait_s > 25.0, "{name}");
-    }
+    assert!(figures(&cluster, "rolling-restart").message_wait_s > 10.0);
     let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
     assert!(advice.iter().any(|it| it.contains("`gateway = true`")), "{advice:?}");
 }

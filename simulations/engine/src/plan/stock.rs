@@ -7,13 +7,18 @@ use serde::{Deserialize, Serialize};
 /// The time between two lookups of go-nsq and pynsq.
 pub const STOCK_POLL: Duration = Duration::from_secs(60);
 
+/// The `max_in_flight` of NSQ's `nsq_tail`, or in a larger cluster one for each node.
+pub fn named_max_in_flight(nodes: usize) -> usize {
+    nodes.max(200)
+}
+
 /// The settings of all consumers of a run that use no gateway.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub struct StockConsumers {
     /// The time between two lookups.
     pub poll: Duration,
     /// The RDY that a consumer shares among its connections. `None`: consumers of named topics have
-    /// one for each node, and the others draw theirs.
+    /// [`named_max_in_flight`], and the others draw theirs.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub max_in_flight: Option<usize>,
     /// Share of the consumers that dial fixed addresses, and ask no lookup.

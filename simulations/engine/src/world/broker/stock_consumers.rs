@@ -15,7 +15,7 @@ use crate::broker::gateways::SessionKey;
 use crate::broker::process::Delivered;
 use crate::broker::workers::Worker;
 use crate::broker::{Brokers, POLL, RDY_MAX, STOCK, Subscription};
-use crate::plan::StockConsumers;
+use crate::plan::{StockConsumers, named_max_in_flight};
 use crate::world::{World, nanos};
 
 /// The consumers of the random load start within this time.
@@ -117,7 +117,7 @@ impl World<'_> {
         let library = if is_pynsq { Library::Pynsq } else { Library::GoNsq };
         let max_in_flight = match plan.max_in_flight {
             Some(max_in_flight) => max_in_flight,
-            None if b.plan.has_users_topics() => nodes,
+            None if b.plan.has_users_topics() => named_max_in_flight(nodes),
             // This is the default of both libraries.
             None if draw.chance(2, 0.5) => 1,
             None => 1 + draw.pick(3, RDY_MAX * nodes),
