@@ -491,6 +491,10 @@ impl Cluster {
                     came += 1;
                     self.seeds.member_came(id.addr);
                     self.catalogue.member_up(id.node, id.epoch);
+                    // A partition may end before this node has taken the member for dead.
+                    if id.renew > 0 {
+                        self.catalogue.note_renewal();
+                    }
                     self.event(ClusterEvent::MemberUp(id));
                 }
                 Change::Down(id) => {

@@ -10,7 +10,7 @@
 //! | at once, while lookups have listed it for the topic for some seconds | left alone |
 //! | late, or with or just after the first state of its owner's process | missed |
 //! | before, or just after, lookups list it for the topic | missed |
-//! | just before or after a member returns, or others take it for dead | missed |
+//! | just before or after a member returns, or any node was taken for dead | missed |
 //!
 //! In the first row the consumer has chosen its nodes, as the consumer of a shard does. The times
 //! that were judged are stored, so a restart brings neither such a channel nor one that was deleted
@@ -291,7 +291,7 @@ impl Catalogue {
         self.creations.service = Service::Ended;
     }
 
-    /// Notes that other nodes have taken this one for dead.
+    /// Notes that this node or a member is back after others have taken it for dead.
     pub(crate) const fn note_renewal(&mut self) {
         self.creations.note_return();
     }
