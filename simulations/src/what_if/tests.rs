@@ -176,9 +176,9 @@ fn each_topic_follows_its_own_policies() {
 
     // Without gateways, messages wait long enough to expire: until their consumers' next poll.
     cluster.set_gateways(false);
-    let restart = play(&cluster, "rolling-restart");
-    let [orders, logs] = [0, 1].map(|index| restart.results().unwrap().topics[index].figures);
-    assert_eq!([orders.lost, orders.dropped, logs.lost], [0; 3]);
+    let cut = play(&cluster, "power-cut");
+    let [orders, logs] = [0, 1].map(|index| cut.results().unwrap().topics[index].figures);
+    assert_eq!(orders.dropped, 0);
     assert!(logs.dropped > 0, "{logs:?}");
 }
 
@@ -285,9 +285,12 @@ fn a_guard_that_selects_no_outage_is_refused() {
 #[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn stock_consumers_that_lose_all_nodes_wait_for_their_next_lookup_and_a_gateway_does_not() {
     let mut cluster = cluster(2, Durability::Kernel);
+    // So few nodes have all restarted before the next poll.
+    cluster.nodes.truncate(3);
+    cluster.topics = vec![topic("orders", 2, 3)];
     assert!(figures(&cluster, "rolling-restart").message_wait_s < 3.0);
     cluster.set_gateways(false);
-    assert!(figures(&cluster, "rolling-restart").message_wait_s > 10.0);
+    assert!(figures(&cluster, "rolling-restart").message_wait_s > 25.0);
     let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
     assert!(advice.iter().any(|it| it.contains("`gateway = true`")), "{advice:?}");
 }
@@ -297,10 +300,10 @@ fn stock_consumers_that_lose_all_nodes_wait_for_their_next_lookup_and_a_gateway_
 fn advice_on_duplicates_names_a_setting_that_a_run_has_found_to_help() {
     let mut cluster = cluster(1, Durability::Kernel);
     assert_eq!(figures(&cluster, "rolling-restart").delivered_twice, 0, "gateways keep jobs");
-    // A restart repeats what was finished since the last checkpoint, unless a replica knows of it.
+    // Without them, a restart repeats the running jobs, unless the node waits for those.
     cluster.set_gateways(false);
-    let advice = advice(&cluster, &[play(&cluster, "crash-n1")]);
-    let names_it = |it: &String| it.contains("delivered twice") && it.contains("`safety");
+    let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
+    let names_it = |it: &String| it.contains("delivered twice") && it.contains("`drain_on_stop");
     assert!(advice.iter().any(names_it), "{advice:?}");
 }
 
