@@ -152,7 +152,7 @@ func (s *subscription) end(l *link, job *delivery) {
 	job.abort()
 	s.mutex.Unlock()
 	l.send(job.answer)
-	// The next job is on its way meanwhile.
+	// The log comes after the answer, so that it does not delay the next job.
 	if job.isDone {
 		s.settings.log.Printf("%s is done", job.message.ID)
 	}
@@ -183,9 +183,7 @@ func (s *subscription) shareCredit() {
 
 func (s *subscription) closeLink(l *link) {
 	l.stop()
-	s.closing.Go(func() {
-		l.closeWhenStopped()
-	})
+	s.closing.Go(l.closeWhenStopped)
 }
 
 func (s *subscription) jobs() []*delivery {

@@ -12,6 +12,7 @@ const { QueueFull, Refused, textOf } = require('./errors')
 
 // Times are counted in ticks. A blocked event loop misses them, and so does not blame the gateway.
 const TICK_MS = 250
+// A command that comes within this time of the last write may wait for the next turn of the event loop.
 const GATHER_MS = 1
 // A link that is slower counts as dead.
 const BYTES_PER_MS_MIN = 32
