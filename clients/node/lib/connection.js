@@ -222,7 +222,11 @@ class Connection {
       this.#waiting = this.#waiting.slice(this.#waitingFrom)
       this.#waitingFrom = 0
     }
-    if (commands.length) this.send(commands.length === 1 ? commands[0] : Buffer.concat(commands))
+    if (!commands.length || !this.#socket.writable) return
+    // A corked socket writes them together, without another copy of their bodies.
+    this.#socket.cork()
+    for (const command of commands) this.#socket.write(command)
+    this.#socket.uncork()
   }
 
   /** @param {Buffer} data */
