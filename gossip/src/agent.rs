@@ -146,12 +146,13 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = state.next_epoch(u64::try_from(wall.as_millis()).unwrap_or(0), rand::random())?;
     let conflicts = Conflicts::new(&config, state.clone(), addr, epoch);
+    let peers = state.peers();
     let boot = Boot {
         node,
         epoch,
         addr,
         seeds: config.seeds.len(),
-        peers: state.peers(),
+        peers: peers.addrs,
         cluster_name: config.cluster_name,
         timings: config.profile.timings(),
         inactive_producer_timeout: config.inactive_producer_timeout,
@@ -162,6 +163,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     let mut cluster = Cluster::new(boot, now_since(started));
     cluster.keep_view();
     cluster.restore(state.cluster(), config.has_topics);
+    cluster.restore_members(now_since(started).at, &peers.members);
     if let Some(forget_after) = config.forget_after {
         cluster.set_forget_after(forget_after);
     }

@@ -16,6 +16,7 @@
 //! | `id_state` | the id of the cluster |
 //! | `sync_schedule`, `pulls` | when to compare with a member, and requests without an answer |
 //! | `announcements` | the requests for the `forget_after` of members |
+//! | `missing` | the silent members that this process has never heard |
 //! | `envelopes` | keys, and the numbers of envelopes |
 //! | `inheritance` | the wait for an heir or a witness of names |
 //! | `strangers`, `refusal_log`, `stalls` | rate limits, and streams that do not finish |
@@ -39,6 +40,7 @@ mod join;
 mod join_rounds;
 mod keys;
 mod lookup_notes;
+mod missing;
 mod names;
 mod own_identity;
 mod periodic;
@@ -77,6 +79,7 @@ use envelopes::Envelopes;
 use id_state::IdState;
 use inheritance::Inheritance;
 use join_rounds::JoinRounds;
+use missing::MissingMembers;
 use own_identity::OwnIdentity;
 use periodic::Periodic;
 use pulls::Pulls;
@@ -210,7 +213,7 @@ pub enum Output {
     /// Store this epoch on disk, then pass in [`Input::Persisted`].
     Persist(u64),
     /// Store these members for the next start.
-    PersistPeers(Vec<SocketAddr>),
+    PersistPeers(Vec<Identity>),
     /// Store the id of the cluster for the next start.
     PersistCluster(ClusterId),
     /// Report a change of the cluster.
@@ -259,6 +262,7 @@ pub struct Cluster {
     requests_for_down: RequestsForDown,
     /// The processes that were declared down because their port refused connections.
     crashed: BTreeSet<Identity>,
+    missing: MissingMembers,
     /// The notes that the caller has yet to take.
     lookup_notes: Vec<LookupNote>,
 
@@ -310,6 +314,7 @@ impl Cluster {
             refusals: RefusalLog::default(),
             requests_for_down: RequestsForDown::default(),
             crashed: BTreeSet::new(),
+            missing: MissingMembers::default(),
             lookup_notes: Vec::new(),
 
             rng,
@@ -427,7 +432,7 @@ impl Cluster {
     /// Brings a view up to date.
     pub fn publish(&mut self, view: &crate::view::LookupView) {
         self.catalogue.publish(view, |topic| view.note_change(topic));
-        if let Some(at) = self.exchanged_at.take() {
+        if let Some(at) = self.exchanged_at {
             view.set_exchanged(at.as_nanos());
         }
     }

@@ -29,6 +29,9 @@ pub const DELTA_OPS_MAX: usize = 64;
 /// Most announcements in one datagram. Each has at most 74 bytes.
 pub const ANNOUNCEMENTS_MAX: usize = 15;
 
+/// Most silent members in one datagram. Each has at most 58 bytes.
+pub const SILENT_MEMBERS_MAX: usize = 16;
+
 /// Most members in one request for announcements.
 pub const ASKED_MEMBERS_MAX: usize = 64;
 
@@ -113,6 +116,15 @@ pub struct Announcement {
     pub down_for: Option<Duration>,
 }
 
+/// A member that may run, although the sender does not hear it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
+pub struct SilentMember {
+    /// The member.
+    pub member: Identity,
+    /// For how long it has been silent.
+    pub silent_for: Duration,
+}
+
 /// Says that a client library has asked the sender for the nodes of a topic.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct LookupNote {
@@ -171,8 +183,11 @@ pub enum Message {
     },
     /// The answer.
     Announcements(Vec<Announcement>),
-    /// Only for members that [take them](crate::producer::ProducerRecord::takes_lookup_legs).
+    /// Only for members that [take them](crate::producer::ProducerRecord::is_current_release).
     LookupNotes(Vec<LookupNote>),
+    /// Part of the answer to a request for the members that are down. Only for members of
+    /// [this release](crate::producer::ProducerRecord::is_current_release).
+    SilentMembers(Vec<SilentMember>),
 }
 
 impl Message {
@@ -199,6 +214,7 @@ impl Message {
             Self::LookupNotes(notes) => {
                 notes.len() <= LOOKUP_NOTES_MAX && notes.iter().all(LookupNote::is_bounded)
             }
+            Self::SilentMembers(all) => all.len() <= SILENT_MEMBERS_MAX,
             Self::Leave(_) | Self::ChangeRequest(_) => true,
         }
     }
@@ -355,6 +371,7 @@ pub fn describe(datagram: &[u8]) -> &'static str {
         (None, Some(Message::AskAnnouncements { .. })) => "ask-announcements",
         (None, Some(Message::Announcements(_))) => "announcements",
         (None, Some(Message::LookupNotes(_))) => "lookup-notes",
+        (None, Some(Message::SilentMembers(_))) => "silent-members",
         (None, None) => "junk",
     }
 }

@@ -148,9 +148,9 @@ impl ProducerRecord {
 }
 
 impl ProducerRecord {
-    /// Whether its node takes the notes and the legs of lookup consumers. A stock nsqd does not,
-    /// nor does a node of release 0.6.0.
-    pub fn takes_lookup_legs(&self) -> bool {
+    /// Whether its node takes all messages of this release, and the legs of lookup consumers. A
+    /// stock nsqd does not, nor does a node of release 0.6.0.
+    pub fn is_current_release(&self) -> bool {
         // Only a node's own nsqd has a wire version.
         self.wire > 0 && release_of(&self.producer.version).is_some_and(|release| release >= (0, 7))
     }

@@ -97,7 +97,7 @@ pub(super) struct Conflicts {
 impl Conflicts {
     /// For a process that starts in `epoch` at `address`.
     pub(super) fn new(config: &Config, state: StateDir, address: SocketAddr, epoch: u64) -> Self {
-        let peers = state.peers();
+        let peers = state.peers().addrs;
         let origin = state.origin();
         let copied_in = match origin {
             _ if config.is_restored => epoch,

@@ -10,13 +10,38 @@ use super::StartError;
 use super::origin::Origin;
 use crate::NodeId;
 use crate::catalogue::NAMES_FILE_BYTES_MAX;
-use crate::identity::{ClusterId, next_epoch};
+use crate::identity::{ClusterId, Identity, next_epoch};
 
 /// Largest state file that is read. That of the names is the largest.
 const FILE_BYTES_MAX: u64 = NAMES_FILE_BYTES_MAX as u64;
 
 /// Most characters of an invalid file in a log line: twice a valid id.
 const EXCERPT_CHARS_MAX: usize = 32;
+
+/// The members of the last run. Each line of their file has an address, a node's id and its epoch.
+#[derive(Debug, Default, Eq, PartialEq)]
+pub(super) struct StoredPeers {
+    pub(super) addrs: Vec<SocketAddr>,
+    /// Release 0.6.0 has stored only the addresses.
+    pub(super) members: Vec<Identity>,
+}
+
+impl StoredPeers {
+    fn parse(text: &str) -> Self {
+        let mut peers = Self::default();
+        for line in text.lines() {
+            let mut words = line.split_whitespace();
+            let Some(addr) = words.next().and_then(|it| it.parse().ok()) else { continue };
+            peers.addrs.push(addr);
+            let node = words.next().and_then(|it| u64::from_str_radix(it, 16).ok());
+            let epoch = words.next().and_then(|it| it.parse().ok());
+            if let Some((node, epoch)) = node.zip(epoch) {
+                peers.members.push(Identity { addr, node: NodeId(node), epoch, renew: 0 });
+            }
+        }
+        peers
+    }
+}
 
 /// The state directory. Without it, nothing is stored.
 #[derive(Clone, Debug)]
@@ -100,14 +125,13 @@ impl StateDir {
     }
 
     /// Members known before the last restart. Without a readable list, the node has only its seeds.
-    pub(super) fn peers(&self) -> Vec<SocketAddr> {
-        let text = self.read_shared(SmallFile::GossipPeers);
-        text.lines().filter_map(|line| line.trim().parse().ok()).collect()
+    pub(super) fn peers(&self) -> StoredPeers {
+        StoredPeers::parse(&self.read_shared(SmallFile::GossipPeers))
     }
 
-    pub(super) fn store_peers(&self, peers: &[SocketAddr]) {
-        let lines: String = peers.iter().map(|peer| format!("{peer}\n")).collect();
-        self.store_later(SmallFile::GossipPeers, lines);
+    pub(super) fn store_peers(&self, peers: &[Identity]) {
+        let line = |peer: &Identity| format!("{} {} {}\n", peer.addr, peer.node, peer.epoch);
+        self.store_later(SmallFile::GossipPeers, peers.iter().map(line).collect());
     }
 
     pub(super) fn origin(&self) -> Option<Origin> {
@@ -175,4 +199,17 @@ fn epoch_text(epoch: u64) -> String {
 /// The beginning of a file's content, for the log.
 fn excerpt(text: &str) -> String {
     text.trim().chars().take(EXCERPT_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_peers_are_read_with_and_without_their_ids() {
+        let peers = StoredPeers::parse("10.0.0.1:4162\n[::1]:4162 00000000000000a1 7\r\nx 1 2\n");
+        let addrs = ["10.0.0.1:4162", "[::1]:4162"].map(|it| it.parse().unwrap());
+        let member = Identity { addr: addrs[1], node: NodeId(0xa1), epoch: 7, renew: 0 };
+        assert_eq!(peers, StoredPeers { addrs: addrs.into(), members: vec![member] });
+    }
 }

@@ -15,6 +15,7 @@ use crate::envelope::ANNOUNCEMENTS_VERSION;
 use crate::identity::Identity;
 use crate::message::{ANNOUNCEMENTS_MAX, ASKED_MEMBERS_MAX, Announcement, ForgetAfter, Message};
 use crate::node_state::ProducerId;
+use crate::producer::ProducerRecord;
 
 /// How often a node asks for the members that are down, since a datagram may be dropped.
 const REQUESTS_FOR_DOWN: u32 = 3;
@@ -65,11 +66,17 @@ impl Cluster {
         }
     }
 
+    /// The record of this process of a member, if it has arrived.
+    pub(super) fn record_of(&self, member: &Identity) -> Option<&ProducerRecord> {
+        let node_state = self.catalogue.node_state(member.node)?;
+        node_state
+            .record(ProducerId::NSQD)
+            .filter(|_| node_state.epoch == member.epoch)
+            .map(|it| &**it)
+    }
+
     fn takes_announcements(&self, member: &Identity) -> bool {
-        let node_state = self.catalogue.node_state(member.node);
-        let node_state = node_state.filter(|it| it.epoch == member.epoch);
-        let record = node_state.and_then(|it| it.record(ProducerId::NSQD));
-        record.is_some_and(|record| record.wire >= ANNOUNCEMENTS_VERSION)
+        self.record_of(member).is_some_and(|record| record.wire >= ANNOUNCEMENTS_VERSION)
     }
 
     /// Asks one member for what is missing. Runs once a second.
@@ -137,6 +144,13 @@ impl Cluster {
         }
         for some in answer.chunks(ANNOUNCEMENTS_MAX) {
             self.send_to_member(now, peer, Message::Announcements(some.to_vec()));
+        }
+
+        if with_down && self.record_of(&peer).is_some_and(ProducerRecord::is_current_release) {
+            let silent = self.latest_silent_members(now);
+            if !silent.is_empty() {
+                self.send_to_member(now, peer, Message::SilentMembers(silent));
+            }
         }
     }
 

@@ -28,18 +28,14 @@ impl Cluster {
 
     /// For how long a channel may have been created without this node's knowledge. With several
     /// causes it is the shortest time. `None`: all members answer.
-    ///
-    /// A member that has left, or whose port refuses connections, takes no subscription.
     pub fn silence(&self, now: Moment) -> Option<Duration> {
         if self.membership.has_checks() || self.catalogue.has_missed_channels() {
             return Some(Duration::ZERO);
         }
-        let absent = self.membership.absences().down_times(now);
-        let silent = absent.filter(|(member, _)| !self.crashed.contains(member));
         let may_be_apart = !self.catalogue.has_joined()
             || self.seeds.has_silent(&self.boot, self.membership.active());
         let apart = may_be_apart.then(|| now.since(self.catch_up.started()));
-        silent.map(|(_, time)| time).chain(apart).min()
+        self.silent_members(now).map(|it| it.silent_for).chain(apart).min()
     }
 
     /// The node at which a library should subscribe to a topic that no node has. Its subscription

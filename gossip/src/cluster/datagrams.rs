@@ -156,6 +156,7 @@ impl Cluster {
                 self.answer_with_announcements(now, peer, &members, with_down);
             }
             Message::Announcements(all) => self.membership.take_announcements(now, &all),
+            Message::SilentMembers(all) => self.note_missing(now, &all),
             Message::LookupNotes(notes) => self.receive_lookup_notes(notes),
             Message::ChangeRequest(change_request) => {
                 let before = self.catalogue.own().ver;

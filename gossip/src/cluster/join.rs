@@ -219,6 +219,7 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
     use super::*;
@@ -227,6 +228,7 @@ mod tests {
     use crate::cluster::ClusterTime;
     use crate::cluster::Input;
     use crate::config::Timings;
+    use crate::view::{LookupView, TopicListener};
 
     const ME: &str = "10.0.0.1:4162";
     const OTHER: &str = "10.0.0.2:4162";
@@ -279,6 +281,24 @@ mod tests {
         assert_eq!(run(&mut cluster, 0, &[&[], &[]]), (false, 0));
         assert_eq!(run(&mut cluster, 5, &[&[ME], &[]]), (false, 0));
         assert_eq!(run(&mut cluster, 10, &[&[ME], &[ME]]), (true, 0));
+    }
+
+    #[derive(Debug)]
+    struct NoListener;
+
+    impl TopicListener for NoListener {
+        fn changed(&self, _: &str) {}
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a view has a clock")]
+    fn a_node_remembers_that_it_has_met_its_cluster_when_it_publishes_its_view() {
+        let mut cluster = start(1, &[OTHER]);
+        cluster.keep_view();
+        cluster.joined(Moment(0));
+        cluster.publish(&LookupView::new(std::time::Instant::now(), Arc::new(NoListener)));
+        // It has no member now, and those that it had may have known of others.
+        assert!(cluster.has_found_cluster() && !cluster.sees_its_cluster());
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(super) struct Periodic {
     next_reconnect: Moment,
     next_version_check: Moment,
     next_peers: Moment,
-    peers: Vec<std::net::SocketAddr>,
+    peers: Vec<Identity>,
 
     /// Refused connections to confirm, and when.
     refusals: Vec<(Moment, Identity)>,
@@ -160,7 +160,7 @@ impl Cluster {
     pub(super) fn begin_leave(&mut self, now: Moment) {
         mutant!(LeavesWithoutMessage, return self.end_leave());
         if !self.membership.has_left() {
-            self.remember_peers();
+            self.remember_peers(now);
             self.membership.leave(now);
             self.leave_round(now, LEAVE_ROUNDS);
         }
@@ -185,6 +185,7 @@ impl Cluster {
         self.close_overdue(at);
         self.stalls.expire(at);
         self.review_catch_up(at);
+        self.review_missing(at);
         if self.membership.has_left() {
             return;
         }
@@ -200,7 +201,7 @@ impl Cluster {
             self.log_older_nodes();
         }
         if self.periodic.next_peers <= at {
-            self.remember_peers();
+            self.remember_peers(at);
             let has_some = !self.periodic.peers.is_empty();
             self.periodic.next_peers =
                 at + if has_some { PEERS_PERIOD } else { FIRST_PEERS_PERIOD };
@@ -271,9 +272,12 @@ impl Cluster {
         if self.schedule.is_fast_sync(now) { members.isqrt() } else { members }
     }
 
-    fn remember_peers(&mut self) {
-        let active = self.membership.active().values();
-        let mut peers: Vec<_> = active.map(|id| id.addr).take(PEERS_MAX).collect();
+    fn remember_peers(&mut self, now: Moment) {
+        // The next run may begin in a network partition, and must know that it lacks these.
+        let silent = self.latest_silent_members(now).into_iter().map(|it| it.member);
+        let members = silent.chain(self.membership.active().values().copied());
+        let mut peers =
+            Vec::from_iter(members.map(|it| Identity { renew: 0, ..it }).take(PEERS_MAX));
         peers.sort_unstable();
         if peers != self.periodic.peers && !peers.is_empty() {
             self.periodic.peers = peers.clone();

@@ -75,7 +75,7 @@ impl Listings {
     /// The owners whose own nsqds a lookup lists, and that take the legs of lookup consumers.
     pub(crate) fn nodes_for_legs(&self) -> Vec<NodeId> {
         let listed = self.0.iter().filter(|it| it.record.active && !it.is_tombstoned);
-        listed.filter(|it| it.record.takes_lookup_legs()).map(|it| it.owner).collect()
+        listed.filter(|it| it.record.is_current_release()).map(|it| it.owner).collect()
     }
 
     /// Each producer of the cluster once.

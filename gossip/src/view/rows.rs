@@ -46,7 +46,7 @@ impl Rows {
     }
 
     /// The nodes of [`lookup`](Self::lookup) that
-    /// [take the legs of lookup consumers](ProducerRecord::takes_lookup_legs).
+    /// [take the legs of lookup consumers](ProducerRecord::is_current_release).
     pub fn nodes_for_legs(&self, topic: &str) -> Option<Vec<NodeId>> {
         self.read(topic, CountedRow::nodes_for_legs)
     }

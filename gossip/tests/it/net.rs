@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::cluster::{Boot, Cluster, ClusterEvent, ClusterTime, ConnId, Input, Output};
 use grapevine_gossip::config::Timings;
-use grapevine_gossip::identity::ClusterId;
+use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_protocol::Moment;
 
 const HOP: u64 = 1_000_000;
@@ -46,6 +46,8 @@ pub(crate) struct Node {
     pub(crate) persisted: Vec<u64>,
     /// Lists of peers written, with the time in ns.
     pub(crate) peers: Vec<(u64, Vec<SocketAddr>)>,
+    /// The last of these lists.
+    pub(crate) stored_members: Vec<Identity>,
     /// The id of the cluster that this process has stored last.
     pub(crate) stored_id: ClusterId,
 }
@@ -117,6 +119,7 @@ impl Net {
             events,
             persisted,
             peers,
+            stored_members: vec![],
             stored_id: ClusterId::NONE,
         });
         self.collect(self.nodes.len() - 1);
@@ -265,7 +268,11 @@ impl Net {
                     self.later(Event::Persisted(node, epoch));
                 }
                 Output::PersistCluster(id) => self.nodes[node].stored_id = id,
-                Output::PersistPeers(peers) => self.nodes[node].peers.push((self.now, peers)),
+                Output::PersistPeers(peers) => {
+                    let addrs = peers.iter().map(|it| it.addr).collect();
+                    self.nodes[node].peers.push((self.now, addrs));
+                    self.nodes[node].stored_members = peers;
+                }
                 Output::Event(event) => self.nodes[node].events.push((self.now, event)),
             }
         }

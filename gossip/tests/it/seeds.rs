@@ -6,6 +6,9 @@ use grapevine_gossip::cluster::{Boot, ClusterEvent, SeedFailure, SeedTrouble};
 use grapevine_gossip::envelope::{KEY_BYTES, Key, Keyring};
 use grapevine_gossip::identity::ClusterId;
 
+use grapevine_gossip::Producer;
+use grapevine_protocol::VERSION;
+
 use crate::net::{Net, addr, boot};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -80,6 +83,48 @@ fn channels_may_be_missed_until_every_seed_has_answered() {
     net.start(3, 5, addr(3), &[]);
     net.run(40 * SECOND);
     assert_eq!(net.nodes[1].cluster.silence(net.time().at), None);
+}
+
+/// Starts a node with its record, which tells the others its release.
+fn start_described(net: &mut Net, node: u64, epoch: u64, at: u16) -> usize {
+    let index = net.start(node, epoch, addr(at), &[addr(1)]);
+    let producer = Producer { version: VERSION.to_owned(), tcp_port: 4150, ..Producer::default() };
+    let time = net.time();
+    net.nodes[index].cluster.local(time, |own| own.set_producer_info(producer));
+    index
+}
+
+#[test]
+fn a_node_that_starts_in_a_partition_knows_that_members_are_silent_and_tells_those_that_join() {
+    // The longer partition outlasts the list that was stored before it.
+    for before_restart in [SECOND, 70 * SECOND] {
+        let mut net = Net::default();
+        for number in 1..=3 {
+            start_described(&mut net, number.into(), 5, number);
+        }
+        net.run(5 * SECOND);
+        // A refused connection would show that the process is gone.
+        net.dark.extend([addr(2), addr(3)]);
+        net.rejected.extend([(2, 1), (3, 1), (2, 4), (3, 4)].map(|(a, b)| (addr(a), addr(b))));
+        net.run(before_restart);
+        net.kill(0);
+
+        let again = start_described(&mut net, 1, 9, 1);
+        let stored = net.nodes[0].stored_members.clone();
+        let now = net.time().at;
+        net.nodes[again].cluster.restore_members(now, &stored);
+        let new = start_described(&mut net, 4, 5, 4);
+        net.run(10 * SECOND);
+        let silences =
+            |net: &Net| [again, new].map(|it| net.nodes[it].cluster.silence(net.time().at));
+        assert_eq!(net.members(new), [addr(1), addr(4)]);
+        assert!(silences(&net).iter().all(Option::is_some), "{before_restart:?}");
+
+        net.rejected.clear();
+        net.dark.clear();
+        net.run(40 * SECOND);
+        assert_eq!(silences(&net), [None, None], "{before_restart:?}");
+    }
 }
 
 fn trouble_of(net: &mut Net) -> SeedTrouble {

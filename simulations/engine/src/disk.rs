@@ -3,11 +3,10 @@
 //! A write takes a while. A crash before its end may leave the old or the new content. Finished
 //! writes survive lost power, unless fsync lied.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_gossip::identity::ClusterId;
+use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_hooks::mutant;
 
 use crate::plan::{DiskFate, DiskTrouble};
@@ -28,7 +27,7 @@ pub(crate) struct Files {
     /// `gossip.epoch`.
     pub(crate) epoch: Option<u64>,
     /// `gossip.peers`.
-    pub(crate) peers: Vec<SocketAddr>,
+    pub(crate) peers: Vec<Identity>,
     /// `cluster.id`.
     pub(crate) cluster: ClusterId,
     /// `gossip.names`.
@@ -40,7 +39,7 @@ pub(crate) struct Files {
 pub(crate) enum Write {
     Node(NodeId),
     Epoch(u64),
-    Peers(Vec<SocketAddr>),
+    Peers(Vec<Identity>),
     Cluster(ClusterId),
     Names(String),
 }

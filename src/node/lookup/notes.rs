@@ -74,7 +74,7 @@ impl NoteSender {
     fn nodes_of(&self, topic: &str) -> Vec<MemberId> {
         let nodes = self.gossip.view().nodes_for_legs(topic).or_else(|| {
             let (node, record) = self.gossip.node_for_unknown_topic(topic)?;
-            record.takes_lookup_legs().then(|| vec![node])
+            record.is_current_release().then(|| vec![node])
         });
         nodes.into_iter().flatten().map(|node| node.0).collect()
     }

@@ -95,6 +95,7 @@ impl World<'_> {
             cluster.set_forget_after(broker.forget_after_at(index));
         }
         cluster.restore(node.disk.files().cluster, !node.inventory.items.is_empty());
+        cluster.restore_members(time.at, &node.disk.files().peers);
         node.cluster = Some(cluster);
         self.read_keys(index);
         let node = &mut self.nodes[index];
@@ -124,7 +125,7 @@ impl World<'_> {
             epoch: node.epoch,
             addr: node.addr(),
             seeds: self.plan.seeds.len(),
-            peers: node.disk.files().peers.clone(),
+            peers: node.disk.files().peers.iter().map(|it| it.addr).collect(),
             cluster_name: name.to_owned(),
             timings: timings(&self.plan.knobs, profile),
             inactive_producer_timeout: INACTIVE_AFTER,

@@ -237,7 +237,8 @@ impl Node {
 
     /// The record of its own nsqd.
     pub(super) fn nsqd(&self) -> Producer {
-        let first = super::producer(self.index, 0);
+        let version = grapevine_protocol::VERSION.to_owned();
+        let first = Producer { version, ..super::producer(self.index, 0) };
         if self.machine == 0 {
             return first;
         }
