@@ -67,8 +67,8 @@ pub(crate) struct ChapterInfo {
     newly_listed: Vec<(Reader, Ranges)>,
     /// New channels that must be listed before the next record is written.
     joining: Vec<ChannelName>,
-    /// The seq from which each channel has got all records, as far as this process has seen it.
-    pub(crate) received_from: BTreeMap<ChannelName, u64>,
+    /// The seq from which each channel has got all records, if that is known.
+    received_from: BTreeMap<ChannelName, u64>,
     /// Whether backlog was released or dropped since the last updates.
     has_less_backlog: bool,
     /// If the replicas retain the chapter too: the first record that they retain.
@@ -122,6 +122,28 @@ impl ChapterInfo {
             replays: ChapterReplays::default(),
             repeats: Ranges::new(),
             updates: ChapterUpdates::default(),
+        }
+    }
+
+    /// Takes from the chapter's state where the listed channels began.
+    pub(crate) fn adopt_beginnings(&mut self, finished: &Finished) {
+        for name in finished.keys().filter_map(Reader::channel) {
+            let first = finished.keys().filter_map(|reader| reader.beginning_of(name)).min();
+            self.received_from.entry(name.clone()).or_insert(first.unwrap_or(0));
+        }
+    }
+
+    /// The seq from which a channel has got all records, if that is known.
+    pub(crate) fn received_from(&self, channel: &str) -> Option<u64> {
+        self.received_from.get(channel).copied()
+    }
+
+    /// Notes that a channel has got the records from `first` on.
+    pub(crate) fn set_received_from(&mut self, channel: &ChannelName, first: u64) {
+        self.received_from.insert(channel.clone(), first);
+        // A state without readers keeps all records, so a finished mark must not be its only one.
+        if self.is_listed(channel) {
+            self.newly_listed.push(Reader::beginning(channel, first));
         }
     }
 
@@ -192,6 +214,7 @@ impl ChapterInfo {
             // The channel gets only what the seek gives it, and that may be nothing.
             self.list(channel, high_watermark);
             self.apply_remote_progress(channel, &Ranges::below(high_watermark));
+            self.set_received_from(channel, high_watermark);
         }
 
         left_out.insert(0, retained_from);

@@ -35,6 +35,7 @@ impl ChapterReplays {
                 | Reader::Retention
                 | Reader::Assumed
                 | Reader::Compacted
+                | Reader::Beginning(_)
                 | Reader::Unknown(_) => {}
             }
         }

@@ -21,6 +21,7 @@ mod cases;
 mod compacted;
 mod damage;
 mod jobs;
+mod late_channels;
 mod node;
 
 const SHORT_RUN: u64 = 25;

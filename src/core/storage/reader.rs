@@ -30,6 +30,9 @@ pub enum Reader {
     /// Says that the chapter has compacted messages and returned dead letters, which are not sorted
     /// by time. It has finished all records.
     Compacted,
+    /// Says where a channel began that lacks the first records. Those count as finished for it, so
+    /// nothing else tells them from the ones that it has had. This entry has finished all records.
+    Beginning(Beginning),
     /// An entry of a later release. It is kept and passed on.
     Unknown(ChannelName),
 }
@@ -46,10 +49,19 @@ pub struct ReplayMark {
     requested_at: i64,
 }
 
+/// The first record of a chapter that a channel has got.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Beginning {
+    channel_hash: u64,
+    first: u64,
+}
+
 const BACKLOG: &str = "backlog#ephemeral";
 const RETENTION: &str = "retained#ephemeral";
 const ASSUMED: &str = "assumed#ephemeral";
 const COMPACTED: &str = "compacted#ephemeral";
+const REPLAY: &str = "replay";
+const BEGINNING: &str = "began";
 
 impl Reader {
     /// The reader for a durable channel.
@@ -61,6 +73,19 @@ impl Reader {
     /// The entries for durable channels that have finished nothing.
     pub fn all_of<'a>(channels: impl IntoIterator<Item = &'a ChannelName>) -> Finished {
         channels.into_iter().map(|channel| (Self::of(channel), Ranges::new())).collect()
+    }
+
+    /// The entry that says that `channel` has got the records from `first` on.
+    pub fn beginning(channel: &str, first: u64) -> (Self, Ranges) {
+        (Self::Beginning(Beginning { channel_hash: hash_of(channel), first }), Ranges::all())
+    }
+
+    /// The record at which `channel` began, if this entry says so.
+    pub fn beginning_of(&self, channel: &str) -> Option<u64> {
+        match self {
+            Self::Beginning(it) if it.channel_hash == hash_of(channel) => Some(it.first),
+            _ => None,
+        }
     }
 
     /// The name of the channel, if this reader is one.
@@ -80,6 +105,7 @@ impl Reader {
             | Self::Retention
             | Self::Assumed
             | Self::Compacted
+            | Self::Beginning(_)
             | Self::Unknown(_) => false,
         }
     }
@@ -92,7 +118,10 @@ impl Reader {
             Self::Retention => RETENTION.to_owned(),
             Self::Assumed => ASSUMED.to_owned(),
             Self::Compacted => COMPACTED.to_owned(),
-            Self::Replay(mark) => mark.encode(),
+            Self::Replay(it) => {
+                encode_mark(REPLAY, it.channel_hash, it.requested_at.cast_unsigned())
+            }
+            Self::Beginning(it) => encode_mark(BEGINNING, it.channel_hash, it.first),
         }
     }
 
@@ -105,7 +134,15 @@ impl Reader {
             ASSUMED => Self::Assumed,
             COMPACTED => Self::Compacted,
             _ if !valid.is_ephemeral() => Self::Channel(valid),
-            _ => ReplayMark::decode(name).map_or(Self::Unknown(valid), Self::Replay),
+            _ => match decode_mark(name) {
+                Some((REPLAY, channel_hash, time)) => {
+                    Self::Replay(ReplayMark { channel_hash, requested_at: time.cast_signed() })
+                }
+                Some((BEGINNING, channel_hash, first)) => {
+                    Self::Beginning(Beginning { channel_hash, first })
+                }
+                Some(_) | None => Self::Unknown(valid),
+            },
         })
     }
 }
@@ -113,7 +150,7 @@ impl Reader {
 impl ReplayMark {
     /// The mark for the replay of `channel` that was requested at this wall time, in nanoseconds.
     pub fn new(channel: &str, requested_at: i64) -> Self {
-        Self { channel_hash: xxhash_rust::xxh3::xxh3_64(channel.as_bytes()), requested_at }
+        Self { channel_hash: hash_of(channel), requested_at }
     }
 
     /// The wall time of the request, in nanoseconds.
@@ -125,21 +162,24 @@ impl ReplayMark {
     pub fn is_of(self, channel: &str) -> bool {
         self == Self::new(channel, self.requested_at)
     }
+}
 
-    fn encode(self) -> String {
-        format!("replay.{:016x}.{:x}#ephemeral", self.channel_hash, self.requested_at)
-    }
+fn hash_of(channel: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(channel.as_bytes())
+}
 
-    fn decode(name: &str) -> Option<Self> {
-        let numbers = name.strip_prefix("replay.")?.strip_suffix("#ephemeral")?;
-        let (hash, time) = numbers.split_once('.')?;
-        let mark = Self {
-            channel_hash: u64::from_str_radix(hash, 16).ok()?,
-            requested_at: u64::from_str_radix(time, 16).ok()?.cast_signed(),
-        };
-        // Any other spelling of these numbers must be passed on as it has come.
-        (mark.encode() == name).then_some(mark)
-    }
+/// The name of an entry of some `kind` that is about a channel.
+fn encode_mark(kind: &str, channel_hash: u64, number: u64) -> String {
+    format!("{kind}.{channel_hash:016x}.{number:x}#ephemeral")
+}
+
+fn decode_mark(name: &str) -> Option<(&str, u64, u64)> {
+    let (kind, numbers) = name.strip_suffix("#ephemeral")?.split_once('.')?;
+    let (hash, number) = numbers.split_once('.')?;
+    let hash = u64::from_str_radix(hash, 16).ok()?;
+    let number = u64::from_str_radix(number, 16).ok()?;
+    // Any other spelling of these numbers must be passed on as it has come.
+    (encode_mark(kind, hash, number) == name).then_some((kind, hash, number))
 }
 
 #[cfg(test)]
@@ -157,6 +197,10 @@ mod tests {
             (Reader::Assumed, "assumed#ephemeral"),
             (Reader::Compacted, "compacted#ephemeral"),
             (Reader::Replay(mark), "replay.00000000000000ab.18f#ephemeral"),
+            (
+                Reader::Beginning(Beginning { channel_hash: 0xab, first: 17 }),
+                "began.00000000000000ab.11#ephemeral",
+            ),
             (Reader::Unknown(name("replay.ab.18f#ephemeral")), "replay.ab.18f#ephemeral"),
         ] {
             assert_eq!(reader.encode(), text);

@@ -533,6 +533,7 @@ fn chapter_info(
         (name.clone(), ListedChannel { finished: finished.clone(), prior_attempts })
     });
     let mut chapter = ChapterInfo::found(name, listed.collect(), high_watermark.is_some());
+    chapter.adopt_beginnings(&known.channels);
     chapter.adopt_retained(&known.channels);
 
     let saved = saved.unwrap_or_default();

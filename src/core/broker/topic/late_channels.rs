@@ -234,9 +234,9 @@ impl<D: Disk> Topic<D> {
     ) -> io::Result<()> {
         let from = self.first_released_since(id, gap.since, now)?;
         let end = gap.until.map(|time| self.first_released_since(id, time, now)).transpose()?;
-        let Some(log) = self.logs.get_mut(id).filter(|_| !id.is_compacted()) else { return Ok(()) };
-        let Some(chapter) = log.chapter.as_mut() else { return Ok(()) };
-        let received_from = chapter.received_from.get(name).copied();
+        let Some(log) = self.logs.get(id).filter(|_| !id.is_compacted()) else { return Ok(()) };
+        let Some(chapter) = &log.chapter else { return Ok(()) };
+        let received_from = chapter.received_from(name);
         let has_all = from >= end.unwrap_or(log.high_watermark)
             || received_from.is_some_and(|seq| seq <= from.seq);
         // Nothing says how much of an earlier process's backlog was emptied.
@@ -244,17 +244,18 @@ impl<D: Disk> Topic<D> {
         if has_all || may_be_emptied || chapter.role == Role::Demoted {
             return Ok(());
         }
-        chapter.received_from.insert(name.clone(), from.seq);
 
         let target = Target::Time(gap.since);
         let mark = ReplayMark::new(name, now.wall);
         let mut seek = Seek::recorded(target, false, mark, Coverage::Chapter(chapter.name));
         seek.set_found(id, from);
-        // If nothing says where the channel began, it gets the later messages again.
         if let Some(seq) = received_from {
             seek.spare(self.channels[name].finished_from(id, seq, log.high_watermark.seq));
         }
         self.seek(name, &seek, now, wakes);
+        if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
+            chapter.set_received_from(name, from.seq);
+        }
         Ok(())
     }
 

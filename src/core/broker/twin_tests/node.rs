@@ -66,7 +66,10 @@ impl ReplicationHandle<MemoryDisk> for FakeReplication {
         // Replication refuses the channel in one log of three.
         let is_listed = !chapter.number.is_multiple_of(3);
         let known = &mut self.chapters.get_mut(&chapter).expect("it has begun").known;
-        known.channels.extend(is_listed.then(|| (Reader::of(channel), Ranges::below(first))));
+        if is_listed {
+            known.channels.insert(Reader::of(channel), Ranges::below(first));
+            known.channels.extend([Reader::beginning(channel, first)]);
+        }
         is_listed
     }
 

@@ -128,7 +128,8 @@ impl Replicator {
         self.active.insert(of);
         // This replica counts again when its file has the channel.
         replica.state_file_mut().set_on_disk(false);
-        let channels = [(Reader::of(channel), Ranges::below(first))].into();
+        let listing = (Reader::of(channel), Ranges::below(first));
+        let channels = [listing, Reader::beginning(channel, first)].into();
         self.apply_updates(now, of, &ChapterState { channels, ..ChapterState::default() }, None);
         true
     }
