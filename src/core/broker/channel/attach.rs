@@ -62,9 +62,10 @@ impl Channel {
         self.has_grown |= saved.known_end != end;
 
         // `elsewhere` counts the deferred publishes that are finished. Without it, only the journal
-        // knows how many of them the cursor is going to pass.
-        let counts_anew = !passed.is_empty();
-        cursor.deferred_ahead = if counts_anew { 0 } else { saved.deferred_ahead };
+        // knows how many of them the cursor is going to pass. But that count is too high if a full
+        // disk has freed files after the last checkpoint.
+        let counts_anew = !passed.is_empty() || saved.next < log.start();
+        let mut pending_ahead = 0;
         let mut unfinished = log.skipped();
         for mut message in self.merged(pending, records) {
             let seq = message.saved.position.seq;
@@ -74,7 +75,7 @@ impl Channel {
                 continue;
             }
             if seq >= cursor.next.seq {
-                cursor.deferred_ahead += u64::from(counts_anew);
+                pending_ahead += 1;
                 // The cursor skips the delayed publishes that it knows. Any other pending record
                 // ahead of it would be delivered twice.
                 if !message.is_delayed_publish_before(saved.known_end) {
@@ -87,8 +88,12 @@ impl Channel {
             }
             self.take_in(&message, now);
         }
+        cursor.deferred_ahead = pending_ahead;
         if counts_anew {
             count_finished_ahead(&mut cursor, deferred, saved.known_end, &unfinished);
+        } else {
+            // A cursor that was still looking ahead has saved no count of what it had found.
+            cursor.deferred_ahead = pending_ahead.max(saved.deferred_ahead);
         }
 
         let from = saved.known_end.max(cursor.deferred_from);

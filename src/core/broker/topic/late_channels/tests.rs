@@ -241,3 +241,18 @@ fn only_a_channel_that_comes_after_the_first_release_lacks_earlier_messages() {
     let times = names.map(|name| bench.topic.lacks_before(name, second(4)));
     assert_eq!(times, [None, None, Some(second(2).wall), Some(second(4).wall + 1)]);
 }
+
+#[test]
+fn a_restart_during_the_search_for_deferred_publishes_counts_none_of_them_twice() {
+    let mut bench = Bench::holding();
+    for (body, due) in [(&b"1"[..], second(2).wall), (&[b'0'; 300 << 10], 0), (b"2", 0)] {
+        let mut batch = Batch::new();
+        batch.push(body, due);
+        bench.topic.publish(&mut batch, &bench.ids, NOW, &mut Wakes::default()).unwrap();
+    }
+    bench.seconds = 1;
+    bench.add(&[late("new", 0)]);
+    bench.restart();
+    let stats = bench.topic.stats(second(1), &|name| &**name == "new");
+    assert_eq!(stats.channels[0].unfinished(), 3);
+}
