@@ -210,7 +210,9 @@ pub(crate) fn consumers(plan: &Plan) -> Option<String> {
         Some(count) => text += &format!(", and have a max_in_flight of {count}."),
         None => text += ", and half of them have a max_in_flight of 1.",
     }
-    if !broker.has_users_topics() {
+    if broker.has_users_topics() {
+        text += " Like go-nsq, they also poll when they lose a connection.";
+    } else {
         text += " When the load has ended, they find all nodes within seconds.";
     }
     Some(text)

@@ -283,15 +283,14 @@ fn a_guard_that_selects_no_outage_is_refused() {
 
 #[test]
 #[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
-fn stock_consumers_that_lose_all_nodes_wait_for_their_next_lookup_and_a_gateway_does_not() {
-    let mut cluster = cluster(2, Durability::Kernel);
+fn consumers_wait_for_their_next_lookup_after_a_power_cut_but_not_in_a_rolling_restart() {
+    let mut cluster = cluster(2, Durability::Fsync);
     // So few nodes have all restarted before the next poll.
     cluster.nodes.truncate(3);
     cluster.topics = vec![topic("orders", 2, 3)];
-    assert!(figures(&cluster, "rolling-restart").message_wait_s < 3.0);
     cluster.set_gateways(false);
-    assert!(figures(&cluster, "rolling-restart").message_wait_s > 25.0);
-    let advice = advice(&cluster, &[play(&cluster, "rolling-restart")]);
+    assert!(figures(&cluster, "rolling-restart").message_wait_s < 3.0);
+    let advice = advice(&cluster, &[play(&cluster, "power-cut")]);
     assert!(advice.iter().any(|it| it.contains("`gateway = true`")), "{advice:?}");
 }
 

@@ -114,8 +114,10 @@ impl Clients {
                 tasks.spawn(Arc::clone(&shared).consume_at_gateways(consumer, index));
                 continue;
             }
+            let lost_connection = Arc::new(Notify::new());
             for node in 0..plan.nodes {
-                tasks.spawn(Arc::clone(&shared).consume_at_node(consumer, node));
+                let lost_connection = Arc::clone(&lost_connection);
+                tasks.spawn(Arc::clone(&shared).consume_at_node(consumer, node, lost_connection));
             }
         }
         Ok(Some(Self { shared, tasks, rest }))
@@ -224,36 +226,49 @@ impl Shared {
             let found = nodes.find_map(|node| Some((node, self.gateways[node].as_ref()?)));
             if let Some((node, address)) = found {
                 // The figures show what the end of a connection has cost.
-                let _ = self.work_at(consumer, address, None).await;
+                if let Ok(connection) = self.connect(consumer, address, None).await {
+                    let _ = self.work(consumer, connection).await;
+                }
                 first = node + 1;
             }
             sleep(RECONNECT_PAUSE).await;
         }
     }
 
-    /// Works at one node whenever it runs, and returns to it with the consumer's next poll.
-    async fn consume_at_node(self: Arc<Self>, consumer: Consumer, node: usize) {
+    /// Works at one node whenever it runs. Like go-nsq, it returns to that node with the consumer's
+    /// next poll, or when the consumer loses another connection.
+    async fn consume_at_node(
+        self: Arc<Self>,
+        consumer: Consumer,
+        node: usize,
+        lost_connection: Arc<Notify>,
+    ) {
         self.wait_for_begin(consumer).await;
         let mut poll_at = self.now();
         loop {
-            if self.running.lock().contains(&node) {
-                let _ =
-                    self.work_at(consumer, &self.nodes[node], self.lookups[node].as_deref()).await;
+            let lookup = self.lookups[node].as_deref();
+            let runs = self.running.lock().contains(&node);
+            if runs && let Ok(connection) = self.connect(consumer, &self.nodes[node], lookup).await
+            {
+                let _ = self.work(consumer, connection).await;
+                lost_connection.notify_waiters();
             }
             while poll_at <= self.now() {
                 poll_at += self.core.lock().slow_poll(poll_at).unwrap_or(RECONNECT_PAUSE);
             }
-            sleep_until(self.start + poll_at).await;
+            tokio::select! {
+                () = sleep_until(self.start + poll_at) => {}
+                () = lost_connection.notified() => {}
+            }
         }
     }
 
-    /// Takes messages and finishes each after its time, until the connection ends.
-    async fn work_at(
+    async fn connect(
         &self,
         consumer: Consumer,
         address: &str,
         lookup: Option<&str>,
-    ) -> Result<(), ClientError> {
+    ) -> Result<Connection, ClientError> {
         let topic = &self.topics[consumer.topic as usize];
         let mut connection = Connection::open(address, &Options::default()).await?;
         connection.subscribe(&topic.name, &topic.channels[consumer.channel as usize]).await?;
@@ -264,7 +279,15 @@ impl Shared {
             let _ = HttpClient::new(LOOKUP_LIMITS, None).of_consumer().get(&url, &[]).await;
         }
         connection.note_ready(consumer.ready as usize);
+        Ok(connection)
+    }
 
+    /// Takes messages and finishes each after its time, until the connection ends.
+    async fn work(
+        &self,
+        consumer: Consumer,
+        mut connection: Connection,
+    ) -> Result<(), ClientError> {
         // The end of each job, with the number and the id of its message.
         let mut jobs: BTreeSet<(Instant, u64, MessageId)> = BTreeSet::new();
         loop {

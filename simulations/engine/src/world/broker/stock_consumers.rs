@@ -112,8 +112,8 @@ impl World<'_> {
     fn stock_client(&self, b: &Brokers, consumer: u32, plan: StockConsumers) -> StockClient {
         let draw = b.rng.draw(&[STOCK, u64::from(consumer)]);
         let nodes = self.nodes.len();
-        // pynsq waits longer for a lost node, and a user asks for the longest wait.
-        let is_pynsq = b.plan.has_users_topics() || draw.chance(1, 0.5);
+        // The consumers of named topics stand for `nsq_tail`, with which users can check the waits.
+        let is_pynsq = !b.plan.has_users_topics() && draw.chance(1, 0.5);
         let library = if is_pynsq { Library::Pynsq } else { Library::GoNsq };
         let max_in_flight = match plan.max_in_flight {
             Some(max_in_flight) => max_in_flight,
