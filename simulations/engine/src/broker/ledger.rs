@@ -84,6 +84,8 @@ pub(super) struct ChannelEntry {
     /// A consumer received the message.
     pub(super) is_delivered: bool,
     pub(super) saved: Option<Saved>,
+    /// The most attempts in a checkpoint that has failed. It may have reached the disk all the same.
+    pub(super) unconfirmed_attempts: u16,
     /// Set between a crash and the next start: [`Saved::due_wall`], or that of the publish.
     pub(super) due_wall: Option<i64>,
 }
@@ -263,8 +265,10 @@ impl Ledger {
         // may have been removed, without a sync of the folder.
         let saved = entry.saved;
         let is_owed = entry.is_owed || !is_acknowledged;
+        let unconfirmed_attempts = entry.unconfirmed_attempts;
         *entry = ChannelEntry::taken(attempts, conn, now.mono + msg_timeout);
         entry.saved = saved;
+        entry.unconfirmed_attempts = unconfirmed_attempts;
         entry.is_owed = is_owed;
         ledger.open.insert(number);
         Ok(())
@@ -312,6 +316,17 @@ impl Ledger {
             }
             is_open
         });
+    }
+
+    /// Notes that a checkpoint of the topic has failed, perhaps only in its sync.
+    pub(crate) fn may_have_saved(&mut self, node: usize, topic: u32) {
+        let Some(ledger) = self.topics.get_mut(&LocalTopic { node, topic }) else { return };
+        for number in &ledger.open {
+            let Some(message) = ledger.messages.get_mut(number) else { continue };
+            for entry in message.entries.values_mut() {
+                entry.unconfirmed_attempts = entry.unconfirmed_attempts.max(entry.attempts.1);
+            }
+        }
     }
 
     /// Notes that all written messages of a topic are on the device.
@@ -369,6 +384,7 @@ impl ChannelEntry {
             is_exact: deliver_at == 0,
             is_delivered: false,
             saved: None,
+            unconfirmed_attempts: 0,
             due_wall: None,
         }
     }
@@ -382,6 +398,7 @@ impl ChannelEntry {
             is_exact: true,
             is_delivered: true,
             saved: None,
+            unconfirmed_attempts: 0,
             due_wall: None,
         }
     }

@@ -48,6 +48,8 @@ struct Stored {
     is_backlog: bool,
     /// The channels that its node had, although the cluster had deleted them.
     outlived: BTreeSet<u32>,
+    /// When the last machine has started that has drained it, and was not there from the beginning.
+    later_machine_since: u64,
 }
 
 /// The requests of a run.
@@ -157,8 +159,27 @@ impl RequestLedger {
         let outlived = BTreeSet::from_iter(unlearned.map(|(_, _, channel)| *channel));
         for &number in numbers {
             let outlived = outlived.clone();
-            self.messages.insert(number, Stored { at, node, topic, is_backlog, outlived });
+            let stored = Stored { at, node, topic, is_backlog, outlived, later_machine_since: 0 };
+            self.messages.insert(number, stored);
         }
+    }
+
+    /// Notes that a machine which has started `since` drains these messages.
+    pub(crate) fn drained_by_later_machine(
+        &mut self,
+        numbers: impl Iterator<Item = u64>,
+        since: u64,
+    ) {
+        for number in numbers {
+            if let Some(message) = self.messages.get_mut(&number) {
+                message.later_machine_since = message.later_machine_since.max(since);
+            }
+        }
+    }
+
+    /// The latest start of such a machine for a message, or 0.
+    pub(crate) fn later_machine_since(&self, number: u64) -> u64 {
+        self.messages.get(&number).map_or(0, |it| it.later_machine_since)
     }
 
     pub(crate) const fn is_checked(&self) -> bool {

@@ -200,6 +200,7 @@ impl World<'_> {
             BrokerEvent::Heard => self.broker_may_create(b, index, true)?,
             BrokerEvent::MissedChannels => self.take_missed_channels(b, index)?,
             BrokerEvent::Grace => self.broker_may_create(b, index, false)?,
+            BrokerEvent::ResumeRequest => self.resume_request(b, index)?,
             BrokerEvent::ReplicationTick { number } => self.replication_tick(b, index, number)?,
             BrokerEvent::Frame { from, number } => self.receive_frame(b, index, from, number)?,
             BrokerEvent::Lost { of } => self.stream_lost(b, index, of as usize)?,

@@ -163,7 +163,8 @@ impl ChannelEntry {
         self.is_owed &= survives && !was_finished;
         // A checkpoint may count a delivery that a gateway has given back since.
         let counted = |saved: Saved| if is_sure { saved.attempts } else { saved.most_attempts };
-        self.attempts.1 = self.attempts.1.max(any_saved.map_or(0, counted));
+        let counted = any_saved.map_or(0, counted).max(self.unconfirmed_attempts);
+        self.attempts.1 = self.attempts.1.max(counted);
         self.attempts.0 = saved.map_or(0, |saved| saved.attempts.min(self.attempts.0));
         self.is_exact = is_sure && survives && !was_finished && self.is_exact;
         self.state = EntryState::Waiting(None);

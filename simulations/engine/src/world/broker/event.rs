@@ -58,6 +58,8 @@ pub(in crate::world) enum BrokerEvent {
     MissedChannels,
     /// `--init-grace` is over.
     Grace,
+    /// The next request goes on that has waited for the cluster or the grace.
+    ResumeRequest,
     /// The regular work for replication.
     ReplicationTick { number: u32 },
     /// The next frame of stream `number` arrives.
@@ -157,6 +159,7 @@ impl BrokerEvent {
             Self::Due => (72, 0),
             Self::Heard => (73, 0),
             Self::Grace => (74, 0),
+            Self::ResumeRequest => (74, 1),
             Self::ReplicationTick { number } => (75, number),
             Self::Frame { from, .. } => (76, from),
             Self::Lost { of } => (77, of),

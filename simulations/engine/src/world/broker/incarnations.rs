@@ -134,11 +134,13 @@ impl World<'_> {
             let is_disk_full = self.frees_all_finished(b, LocalTopic { node: index, topic });
             let host = &mut b.hosts[index];
             let Some(process) = &mut host.process else { return Ok(()) };
-            let is_saved = process.round(topic, is_disk_full, now) == Some(true);
+            let has_saved = process.round(topic, is_disk_full, now);
             self.compact_chapters(b, LocalTopic { node: index, topic });
             self.check_dropped(b, index, topic)?;
-            if is_saved {
-                b.ledger.saved(index, topic, now);
+            match has_saved {
+                Some(true) => b.ledger.saved(index, topic, now),
+                Some(false) => b.ledger.may_have_saved(index, topic),
+                None => {}
             }
             let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
             if process.replication.is_none() {

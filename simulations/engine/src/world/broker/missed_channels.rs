@@ -98,6 +98,8 @@ impl World<'_> {
             if is_saved {
                 b.ledger.saved(node, topic, now);
                 taken.extend_from_slice(missed);
+            } else {
+                b.ledger.may_have_saved(node, topic);
             }
         }
         self.settle_broker(b, node);

@@ -1,6 +1,7 @@
 //! Creates topics and channels at a node, as `src/node/registry` does, and checks the rule M6.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use grapevine_executor::{Executor, Host as _, HostedTopic as _};
 use grapevine_gossip::ProducerId;
@@ -8,12 +9,15 @@ use grapevine_gossip::cluster::Cluster;
 use grapevine_hooks::mutant;
 use grapevine_replication::PauseScope;
 
-use super::Result;
 use super::settings::queue;
+use super::{BrokerEvent, Result};
 use crate::broker::process::WaitingRequest;
 use crate::broker::{Brokers, KNOWN_AFTER, LocalTopic, NameChange, names};
 use crate::trace::What;
 use crate::world::{World, nanos};
+
+/// Time between two requests that have waited for the same thing.
+const REQUEST_TIME: Duration = Duration::from_micros(1);
 
 impl World<'_> {
     /// Creates a topic at a node, with every channel that the cluster knows. False: it failed.
@@ -146,6 +150,8 @@ impl World<'_> {
         // Creating a channel saves the whole topic, unless the save fails.
         if process.is_saved(topic) {
             b.ledger.saved(index, topic, now);
+        } else {
+            b.ledger.may_have_saved(index, topic);
         }
         if !process.primary_chapters(topic).is_empty() {
             b.hosts[index].syncs.channel_created(topic);
@@ -162,16 +168,29 @@ impl World<'_> {
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
         process.is_synced |= is_heard;
         process.is_grace_over |= !is_heard;
-        for request in std::mem::take(&mut process.waiting_requests) {
-            match request {
-                WaitingRequest::Publish(number) => self.publish_at(b, index, number)?,
-                WaitingRequest::Subscribe(consumer) => self.subscribe(b, consumer, index)?,
-            }
-        }
+        self.resume_request(b, index)?;
         if is_heard {
             self.note_first_contact(b, index);
         }
         self.create_named_topics(b, index)
+    }
+
+    /// Resumes the oldest request that has waited. The next one comes a moment later, because a real
+    /// clock does not stand still, and a node tells by it which messages a channel has missed.
+    pub(super) fn resume_request(&mut self, b: &mut Brokers, index: usize) -> Result {
+        let process = b.hosts[index].process.as_mut();
+        let Some(waiting) = process.map(|it| &mut it.waiting_requests).filter(|it| !it.is_empty())
+        else {
+            return Ok(());
+        };
+        let request = waiting.remove(0);
+        if !waiting.is_empty() {
+            self.broker_later(REQUEST_TIME, index, BrokerEvent::ResumeRequest);
+        }
+        match request {
+            WaitingRequest::Publish(number) => self.publish_at(b, index, number),
+            WaitingRequest::Subscribe(consumer) => self.subscribe(b, consumer, index),
+        }
     }
 }
 

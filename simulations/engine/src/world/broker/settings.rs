@@ -320,12 +320,14 @@ impl World<'_> {
     /// that drains to such a machine.
     fn may_have_missed(&self, b: &Brokers, index: usize, requested_at: u64) -> bool {
         let is_later = b.hosts[index].machine > 0 && b.hosts[index].up_since > requested_at;
-        let is_cut_then = |timed: &TimedFault| {
+        is_later && self.has_partition_at(requested_at)
+    }
+
+    fn has_partition_at(&self, at: u64) -> bool {
+        self.plan.faults.iter().any(|timed: &TimedFault| {
             let end = timed.lasts.map_or(u64::MAX, |lasts| nanos(timed.at + lasts));
-            matches!(timed.fault, Fault::Partition(_))
-                && (nanos(timed.at)..end).contains(&requested_at)
-        };
-        is_later && self.plan.faults.iter().any(is_cut_then)
+            matches!(timed.fault, Fault::Partition(_)) && (nanos(timed.at)..end).contains(&at)
+        })
     }
 
     /// Whether such a node has a topic that was deleted.
@@ -349,7 +351,9 @@ impl World<'_> {
         let has_partition =
             self.plan.faults.iter().any(|it| matches!(it.fault, Fault::Partition(_)));
         let is_missed = |at_node: usize, at: u64| {
-            self.nodes[at_node].has_left || self.may_have_missed(b, node, at)
+            self.nodes[at_node].has_left
+                || self.may_have_missed(b, node, at)
+                || b.requests.later_machine_since(number) > at && self.has_partition_at(at)
         };
         if is_late
             && self.plan.core.is_none()

@@ -41,6 +41,9 @@ impl World<'_> {
     pub(super) fn set_draining(&mut self, b: &mut Brokers, index: usize, is_on: bool) -> Result {
         let host = &mut b.hosts[index];
         host.leaving = if is_on { Leaving::Drains } else { Leaving::No };
+        if is_on && host.machine > 0 && b.plan.cluster_requests > 0.0 {
+            b.requests.drained_by_later_machine(super::results::stored(&host.store), host.up_since);
+        }
         host.is_draining = is_on;
         if is_on {
             b.absences.note_drain(self.nodes[index].id);

@@ -63,7 +63,9 @@ impl World<'_> {
             }
         }
         let crashed = cluster.crashed_members();
-        let has_found_cluster = cluster.sees_its_cluster();
+        // A real node also passes in a member whose machine has been replaced, until it is down.
+        let has_all = members.len() == cluster.membership().active().len();
+        let has_found_cluster = cluster.sees_its_cluster() && has_all;
         self.tell_replicator(b, index, Input::Members(members));
         let announced = cluster.membership().absences().announced();
         self.on_machine(b, index, |it| it.replicator().note_forget_after(announced));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::event::ServiceEvent;
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::process::Process;
+use crate::broker::requests::QUIET_TOPIC;
 use crate::broker::{Brokers, LocalTopic, TAIL};
 use crate::oracle::violation;
 use crate::world::{World, pause};
@@ -26,7 +27,9 @@ impl World<'_> {
         self.broker_after(pause(draw.exponential(0, PERIOD_SECONDS)), next);
         let node = draw.pick(1, self.nodes.len());
         let topic = draw.pick(2, b.topics as usize) as u32;
-        if !self.takes_requests(b, node) {
+        // R15 expects that this topic has no clients. A consumer keeps it through a late deletion.
+        let must_stay_quiet = topic == QUIET_TOPIC && b.plan.cluster_requests > 0.0;
+        if must_stay_quiet || !self.takes_requests(b, node) {
             return Ok(());
         }
 
