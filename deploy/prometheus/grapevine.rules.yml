@@ -152,7 +152,7 @@ groups:
           description: Clients cannot connect. Replace the files; nodes reload them without a restart.
 
       - alert: GrapevineSeedsFail
-        expr: grapevine_troubles{kind=~"seeds|wrong_key|gave_up"}
+        expr: grapevine_troubles{kind=~"seeds|other_cluster|wrong_key|gave_up"}
         for: 5m
         labels:
           severity: warning

@@ -76,8 +76,6 @@ pub struct Config {
     /// The node's small files, whose failed writes the caller retries. Without them, each start
     /// makes a new node.
     pub files: Option<SmallFiles<DataDisk>>,
-    /// Whether topics are on this node's disk. A node with topics changes to no other cluster.
-    pub has_topics: bool,
     /// Whether the files are a backup, on which no node has run yet.
     pub is_restored: bool,
     /// This node's nsqd. It is not listed while both ports are 0; [`Handle::set_producer_info`]
@@ -103,7 +101,6 @@ impl Default for Config {
             profile: Profile::Lan,
             keys: None,
             files: None,
-            has_topics: false,
             is_restored: false,
             producer: Producer::default(),
             inactive_producer_timeout: Duration::from_secs(45),
@@ -162,7 +159,8 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     tracing::info!(%node, epoch, address = %addr, bound = %bound, "gossip");
     let mut cluster = Cluster::new(boot, now_since(started));
     cluster.keep_view();
-    cluster.restore(state.cluster(), config.has_topics);
+    cluster.restore_id(state.cluster());
+    cluster.set_seed_names(&config.seeds);
     cluster.restore_members(now_since(started).at, &peers.members);
     if let Some(forget_after) = config.forget_after {
         cluster.set_forget_after(forget_after);

@@ -13,7 +13,7 @@
 //! | `join_rounds`, `seeds` | which addresses to call and when, and where they have led |
 //! | `own_identity` | a new epoch or address that waits for the disk, and conflicts |
 //! | `catch_up` | what a starting node has yet to learn |
-//! | `id_state` | the id of the cluster |
+//! | `id_state`, `seed_names` | the id of the cluster, and the names that can merge two |
 //! | `sync_schedule`, `pulls` | when to compare with a member, and requests without an answer |
 //! | `announcements` | the requests for the `forget_after` of members |
 //! | `missing` | the silent members that this process has never heard |
@@ -46,6 +46,7 @@ mod own_identity;
 mod periodic;
 mod pulls;
 mod refusal_log;
+mod seed_names;
 mod seeds;
 mod stalls;
 mod strangers;
@@ -84,6 +85,7 @@ use own_identity::OwnIdentity;
 use periodic::Periodic;
 use pulls::Pulls;
 use refusal_log::RefusalLog;
+use seed_names::SeedNames;
 use seeds::Seeds;
 use stalls::Stalls;
 use strangers::Strangers;
@@ -251,6 +253,7 @@ pub struct Cluster {
     catch_up: CatchUp,
     periodic: Periodic,
     seeds: Seeds,
+    seed_names: SeedNames,
     own_identity: OwnIdentity,
     schedule: SyncSchedule,
     pulls: Pulls,
@@ -304,10 +307,11 @@ impl Cluster {
             catch_up: CatchUp::new(now.at),
             periodic: Periodic::new(now.at, next_tick, next_reconnect),
             seeds: Seeds::default(),
+            seed_names: SeedNames::default(),
             own_identity: OwnIdentity::default(),
             schedule: SyncSchedule::new(now.at, next_digest),
             pulls: Pulls::default(),
-            id_state: IdState::new(boot.node, now.at),
+            id_state: IdState::new(boot.node, now.at, boot.timings.id_draw_after),
             inheritance: Inheritance::default(),
             boot,
             envelopes,
@@ -516,6 +520,7 @@ impl Cluster {
                 Change::DuplicateId(id) => self.own_id_elsewhere(now, id.epoch),
                 Change::Replaced(id) => {
                     sometimes!("member_replaced");
+                    self.membership.absences_mut().note_replaced(id.node);
                     self.pulls.remove(id.node);
                     self.catalogue.forget(id.node);
                     self.event(ClusterEvent::MemberDown(id));

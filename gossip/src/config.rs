@@ -42,6 +42,9 @@ pub struct Timings {
     /// How long the node state of an owner that is down is kept. A short absence costs only a
     /// delta.
     pub detached_retention: Duration,
+    /// Least time from a node's start until it draws an id for its cluster. A first node that lost
+    /// its disk must not start a second cluster. The others call it once in each `seed_period`.
+    pub id_draw_after: Duration,
 }
 
 /// The default of `-forget-after`.
@@ -98,6 +101,7 @@ impl Default for Timings {
             stream_deadline: Duration::from_secs(10),
             deletion_retention: Duration::from_secs(600),
             detached_retention: Duration::from_secs(600),
+            id_draw_after: Duration::from_secs(60),
         }
     }
 }

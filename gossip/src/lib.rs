@@ -40,7 +40,7 @@
 //!   `gossip/tests/it/names.rs`.
 //! - Without the cluster's key, nothing gets into gossip or out of it:
 //!   `gossip/tests/it/encryption.rs` and `tests/it/security/gossip_keys.rs`.
-//! - Two clusters never merge, and a running one never divides because of its id:
+//! - Two clusters merge only by the name of a seed, and none divides because of its id:
 //!   `gossip/tests/it/clusters.rs`.
 //!
 //! # Terms

@@ -16,6 +16,7 @@
 mod absences;
 mod changes;
 mod checks;
+mod departures;
 mod effects;
 mod guard;
 mod packets;
@@ -23,7 +24,7 @@ mod paths;
 mod verdicts;
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use foca::{Foca, Member, NoCustomBroadcast, Runtime, State, Timer};
@@ -44,6 +45,7 @@ use paths::Paths;
 use verdicts::Sampling;
 
 pub use self::absences::Absences;
+pub use self::departures::DEPARTURES_SHARED;
 pub use self::guard::SwimRefusal;
 pub use self::packets::Packets;
 
@@ -82,6 +84,8 @@ pub struct Membership {
     active_hash: u64,
     /// Nodes that left, each with its epoch.
     left: BTreeMap<NodeId, u64>,
+    /// The lowest of them that all members shared at the last tick, if there were too many.
+    left_floor: Option<(u64, NodeId)>,
     absences: Absences,
     changes: Vec<Change>,
     /// foca's gossip timer, while there is nothing to broadcast. If it ran, it would wake an idle
@@ -121,6 +125,7 @@ impl Membership {
             active: BTreeMap::new(),
             active_hash: 0,
             left: BTreeMap::new(),
+            left_floor: None,
             absences: Absences::default(),
             changes: Vec::new(),
             parked_gossip: None,
@@ -254,6 +259,17 @@ impl Membership {
             self.absences.note_down(now, member);
         }
         self.absences.expire(now, &self.active);
+        self.drop_old_departures();
+    }
+
+    fn drop_old_departures(&mut self) {
+        if self.left.len() <= DEPARTURES_SHARED {
+            return;
+        }
+        self.left_floor = departures::lowest_shared(&self.left);
+        let listed = BTreeSet::from_iter(self.foca.iter_membership_state().map(|it| it.id().node));
+        let floor = self.left_floor;
+        self.left.retain(|node, epoch| Some((*epoch, *node)) >= floor || listed.contains(node));
     }
 
     /// Applies members that an unnamed node lists; see [`apply_from`](Self::apply_from).
@@ -368,15 +384,9 @@ impl Membership {
             return false;
         }
         let active = self.active.get(&node).copied();
-        if self.left.len() >= MEMBERS_MAX && !self.left.contains_key(&node) {
-            // Epochs are times, so the lowest one left the cluster longest ago.
-            let oldest = self.left.iter().map(|(node, epoch)| (*epoch, *node)).min();
-            // Otherwise two full tables would swap their oldest entries for ever.
-            if oldest > Some((epoch, node)) && !self.knows(node) {
-                return false;
-            }
-            oldest.and_then(|(_, oldest)| self.left.remove(&oldest));
-            self.view_hash.set(None);
+        let is_shared = self.left_floor.is_none_or(|floor| floor < (epoch, node));
+        if !self.knows(node) && (!is_shared || self.left.len() >= MEMBERS_MAX) {
+            return false;
         }
         if active.is_none() {
             sometimes!("member_left_unheard");
@@ -499,7 +509,10 @@ impl Membership {
             "it is kept up to date"
         );
         let mut hash = self.active_hash ^ self.hash_of(&self.me());
-        for (node, epoch) in &self.left {
+        let floor = departures::lowest_shared(&self.left);
+        for (node, epoch) in
+            self.left.iter().filter(|(node, epoch)| Some((**epoch, **node)) >= floor)
+        {
             // Skips a node that has left and is back, because that node does not list itself as
             // having left.
             if self.active.get(node).is_some_and(|id| id.epoch > *epoch) {

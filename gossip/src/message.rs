@@ -32,6 +32,9 @@ pub const ANNOUNCEMENTS_MAX: usize = 15;
 /// Most silent members in one datagram. Each has at most 58 bytes.
 pub const SILENT_MEMBERS_MAX: usize = 16;
 
+/// Most bytes of the names of a node's seeds. With their lengths they fit into a datagram.
+pub const SEED_NAMES_BYTES_MAX: usize = 800;
+
 /// Most members in one request for announcements.
 pub const ASKED_MEMBERS_MAX: usize = 64;
 
@@ -185,9 +188,16 @@ pub enum Message {
     Announcements(Vec<Announcement>),
     /// Only for members that [take them](crate::producer::ProducerRecord::is_current_release).
     LookupNotes(Vec<LookupNote>),
-    /// Part of the answer to a request for the members that are down. Only for members of
-    /// [this release](crate::producer::ProducerRecord::is_current_release).
+    /// Part of the answer to a request for the members that are down. This message and the next
+    /// ones are only for members of [this
+    /// release](crate::producer::ProducerRecord::is_current_release).
     SilentMembers(Vec<SilentMember>),
+    /// The sender has reached none of its seeds, so its group must not draw an id yet.
+    AwaitsSeed,
+    /// Asks for [`Message::SeedNames`].
+    AskSeedNames,
+    /// The DNS names among the sender's seeds.
+    SeedNames(Vec<String>),
 }
 
 impl Message {
@@ -215,9 +225,14 @@ impl Message {
                 notes.len() <= LOOKUP_NOTES_MAX && notes.iter().all(LookupNote::is_bounded)
             }
             Self::SilentMembers(all) => all.len() <= SILENT_MEMBERS_MAX,
-            Self::Leave(_) | Self::ChangeRequest(_) => true,
+            Self::SeedNames(names) => are_seed_names_bounded(names),
+            Self::Leave(_) | Self::ChangeRequest(_) | Self::AwaitsSeed | Self::AskSeedNames => true,
         }
     }
+}
+
+pub(crate) fn are_seed_names_bounded(names: &[String]) -> bool {
+    names.iter().map(|name| name.len().max(1)).sum::<usize>() <= SEED_NAMES_BYTES_MAX
 }
 
 /// Why a stream was opened.
@@ -331,6 +346,9 @@ pub enum Frame {
     /// A change request, a leave, or a message about announcements or lookups, for a member that
     /// datagrams may not reach. It is sent in a pull of its own, besides the datagram.
     Message(Message),
+    /// The DNS names among the opener's seeds. They come before its hello, if its last call to join
+    /// was refused because of its cluster id.
+    SeedNames(Vec<String>),
 }
 
 /// A message of the failure detector.
@@ -372,6 +390,9 @@ pub fn describe(datagram: &[u8]) -> &'static str {
         (None, Some(Message::Announcements(_))) => "announcements",
         (None, Some(Message::LookupNotes(_))) => "lookup-notes",
         (None, Some(Message::SilentMembers(_))) => "silent-members",
+        (None, Some(Message::AwaitsSeed)) => "awaits-seed",
+        (None, Some(Message::AskSeedNames)) => "ask-seed-names",
+        (None, Some(Message::SeedNames(_))) => "seed-names",
         (None, None) => "junk",
     }
 }
@@ -391,6 +412,7 @@ pub fn describe_frame(frame: &[u8]) -> &'static str {
         Some(Ok(Frame::Snapshot { .. })) => "snapshot",
         Some(Ok(Frame::End)) => "end",
         Some(Ok(Frame::Message(_))) => "message",
+        Some(Ok(Frame::SeedNames(_))) => "seed-names",
         Some(Err(_)) | None => "junk",
     }
 }

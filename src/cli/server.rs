@@ -15,6 +15,9 @@ use grapevine_protocol::VERSION;
 use grapevine_tools::command_line::stopped;
 use tracing::info;
 
+/// The exit code of a node whose `-drain-on-stop` has left messages on its disk.
+const EXIT_MESSAGES_LEFT: u8 = 3;
+
 const WHY_IGNORED: &str = "flags end at the first word that is no flag; write -flag=value";
 
 /// Runs a node until SIGINT or SIGTERM; `args` are the flags.
@@ -116,6 +119,8 @@ where
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
     match served {
         Ok(()) => ExitCode::SUCCESS,
+        // The node has logged that itself.
+        Err(error) if error.has_left_messages() => ExitCode::from(EXIT_MESSAGES_LEFT),
         Err(error) => failed(&error),
     }
 }
@@ -126,6 +131,11 @@ trait Failure: Display {
     fn is_mistake(&self) -> bool {
         false
     }
+
+    /// Whether the server has run, and its disk must be kept.
+    fn has_left_messages(&self) -> bool {
+        false
+    }
 }
 
 impl Failure for String {}
@@ -133,6 +143,10 @@ impl Failure for String {}
 impl Failure for StartError {
     fn is_mistake(&self) -> bool {
         matches!(self, Self::InvalidFile(_) | Self::Copy(_))
+    }
+
+    fn has_left_messages(&self) -> bool {
+        matches!(self, Self::MessagesLeft(_))
     }
 }
 

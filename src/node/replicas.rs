@@ -71,8 +71,11 @@ pub(crate) struct Locked {
 
 impl Replication {
     pub(crate) fn new(me: NodeId, epoch: u64, options: ReplicationOptions) -> Self {
-        let core = Replicator::new(me, epoch, options.config);
+        let mut core = Replicator::new(me, epoch, options.config);
         let is_on = ReplicasRule::most_replicas(&options.replicas) > 1;
+        if !is_on {
+            core.begin_with_few_partners();
+        }
         Self {
             executor_state: ExecutorState::new(me, options.config),
             options,
@@ -99,9 +102,18 @@ impl Replication {
         self.is_active.load(Ordering::Acquire)
     }
 
-    /// Takes part in replication from now on. Returns whether the node did so before.
+    /// Takes part in replication. Returns whether the node did so before.
     pub(crate) fn activate(&self) -> bool {
         self.is_active.swap(true, Ordering::AcqRel)
+    }
+
+    /// Takes no more part in replication, if nothing is left to do. Whatever activates the node
+    /// first tells the core why, so no such reason is missed.
+    pub(crate) fn deactivate_if_dormant(&self) {
+        let state = self.state.lock();
+        if state.core.is_dormant() && !state.streams.is_opening() {
+            self.is_active.store(false, Ordering::Release);
+        }
     }
 
     /// Locks the core and the streams.

@@ -130,7 +130,8 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     super::stop::finish(&node, &mut steps, &mut stopping, &stop_http).await;
     shut_down(&registry, &mut serving, background, steps, announcer).await;
     info!("stopped");
-    Ok(())
+    let messages = steps.messages_left_by_drain();
+    if messages == 0 { Ok(()) } else { Err(StartError::MessagesLeft(messages)) }
 }
 
 /// Ends a node that was told to stop before it had loaded its topics.
@@ -164,7 +165,6 @@ async fn join(
         options: &gossip_options,
         is_port_named: options.basics.given.contains_key("gossip-address"),
         files: Some(data_path.small_files()),
-        has_topics: !data_path.topics().map_err(StartError::Load)?.is_empty(),
         is_restored: data_path.is_backup(),
         inactive_producer_timeout: options.inactive_producer_timeout,
         tombstone_lifetime: options.tombstone_lifetime,
@@ -216,7 +216,7 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
         }
 
         if loading.executor().load_settings(node.addresses()).map_err(StartError::Load)? {
-            loading.activate_replication(); // its streams bring what is lost
+            loading.replicate_with_all(); // its streams bring what is lost
         }
 
         let highest_id = loading.load().map_err(StartError::Load)?;

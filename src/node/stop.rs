@@ -2,8 +2,9 @@
 //!
 //! After the last one, `shut_down` in `start.rs` refuses all publishes and closes the clients,
 //! which give their messages back. Meanwhile the node leaves the cluster. It then writes logs and
-//! checkpoints, tells the others which messages stay here, and exits with 0.
+//! checkpoints, tells the others which messages stay here, and exits.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_executor::{Host as _, Stop, StopStep};
@@ -32,7 +33,8 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
     };
     let drain_on_stop = signal.map(|_| node.options.drain_on_stop).unwrap_or_default();
     let mut stop = Stop::begin(registry.clock().moment(), drain_on_stop, node.drain.is_complete())
-        .with_stop_wait(node.options.stop_wait);
+        .with_stop_wait(node.options.stop_wait)
+        .in_cluster(!registry.cluster().handle().is_unknown());
     let at_gateway = node.gateway.directory().watched_topics();
     let mut announcer = Announcer::new(&node.peer_reports, node.name(), &at_gateway);
     if stop.drains() {
@@ -67,15 +69,21 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
 }
 
 /// Connects to the other nodes if jobs are running, because these nodes must keep the leases. A
-/// cluster without replicas and homes has no streams until then.
-async fn open_streams_for_leases(registry: &Registry) {
-    if registry.replicator().can_lease()
+/// cluster without replicas and homes has few streams or none until then.
+async fn open_streams_for_leases(registry: &Arc<Registry>) {
+    let has_streams = {
+        let replicator = registry.replicator();
+        replicator.can_lease() && !replicator.has_few_partners()
+    };
+    if has_streams
         || !registry.cluster().handle().has_other_nodes()
         || !registry.executor().may_have_running_jobs()
     {
         return;
     }
+    registry.replicator().need_partners_for_leases();
     registry.activate_replication();
+    crate::replication::poll_members(registry);
     let opened = async {
         while !registry.replicator().is_connected_to_all() {
             tokio::time::sleep(POLL_PERIOD).await;

@@ -78,6 +78,14 @@ impl Kind {
             Self::Seeds => {
                 "Correct the seed's address, start the seed, or remove it from the list."
             }
+            Self::OtherCluster => {
+                "If they should be one cluster, give a node of one a seed that is the host name of \
+                 a node of the other, and restart it. Otherwise correct the seed, and give each \
+                 cluster its own cluster_name."
+            }
+            Self::MetNobody => {
+                "If the cluster has other nodes, check that the seeds lead to one of them."
+            }
             Self::Storage => {
                 "If the disk is full, consume messages to free space. Otherwise repair the disk."
             }

@@ -52,6 +52,7 @@ kinds! {
     Stopped "stopped" Error "stopped with messages";
     CertificateInvalid "certificate_invalid" Error "invalid certificate";
     Seeds "seeds" Error "seed failure";
+    OtherCluster "other_cluster" Error "another cluster";
     Storage "storage" Error "storage failure";
     DiskBound "disk_bound" Error "at -max-disk-bytes";
     TooFewNodes "too_few_nodes" Error "too few nodes";
@@ -91,6 +92,7 @@ kinds! {
     Slow "slow" Warning "falling behind";
     DeadLetters "dead_letters" Warning "dead letters";
     TwoNodes "two_nodes" Notice "only two nodes";
+    MetNobody "met_nobody" Notice "no other node";
     DiskSlow "disk_slow" Notice "slow disk";
     DiskLow "disk_low" Notice "low disk space";
     Starting "starting" Notice "starting";

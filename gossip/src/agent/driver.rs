@@ -50,7 +50,7 @@ const LEAVE_LATE_MAX: Duration = Duration::from_millis(200);
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Seeds may be starting too, so their troubles are logged only after this time.
-const SEED_GRACE: Duration = Duration::from_secs(5);
+pub(super) const SEED_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) struct Driver {
     shared: Arc<Shared>,
@@ -412,6 +412,7 @@ impl Driver {
         for node in self.uptimes.replaced(&handle.members(), now_since(self.shared.started).at) {
             tracing::info!(%node, "member forgotten; a new node has its address");
             handle.forget(node);
+            self.shared.cluster.lock().note_replaced(node);
         }
         if self.shared.started.elapsed() >= SEED_GRACE {
             let mut troubles = handle.troubles();

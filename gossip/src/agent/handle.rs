@@ -162,6 +162,22 @@ impl Handle {
         self.shared.cluster.lock().id()
     }
 
+    /// The same, with the number of [merges](crate::cluster::Cluster::merges) that have led to it.
+    pub fn cluster_id_and_merges(&self) -> (ClusterId, u64) {
+        let cluster = self.shared.cluster.lock();
+        (cluster.id(), cluster.merges())
+    }
+
+    /// See [`Cluster::take_replaced`](crate::cluster::Cluster::take_replaced).
+    pub fn take_replaced(&self) -> Vec<NodeId> {
+        self.shared.cluster.lock().take_replaced()
+    }
+
+    /// See [`Cluster::is_unknown`](crate::cluster::Cluster::is_unknown).
+    pub fn is_unknown(&self) -> bool {
+        self.shared.cluster.lock().is_unknown()
+    }
+
     /// The cluster as this node sees it.
     pub fn view(&self) -> Arc<LookupView> {
         Arc::clone(&self.shared.view)

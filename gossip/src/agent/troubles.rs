@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use super::driver::SEED_GRACE;
 use super::{Handle, now_since};
 use crate::cluster::{PathTrouble, SeedFailure, SeedTrouble};
 use crate::node_state::{NODE_STATE_TOPICS_MAX, Quota, REGISTRATIONS_MAX};
@@ -19,8 +20,31 @@ impl Handle {
                 "gossip has stopped: another node has this id or gossip address".to_owned(),
             ];
         }
+        // `other_cluster_trouble` has these, on both sides.
         let failures = cluster.seed_troubles().into_iter();
+        let failures = failures.filter(|it| it.trouble != SeedTrouble::OtherCluster);
         failures.map(|failure| seed_sentence(&self.shared.seeds[failure.seed], failure)).collect()
+    }
+
+    /// Says that a seed leads from this cluster to another one of the same name, or the other way.
+    pub fn other_cluster_trouble(&self) -> Option<String> {
+        let at = self.shared.cluster.lock().other_cluster_at(now_since(self.shared.started).at)?;
+        Some(format!(
+            "the node at {at} belongs to another cluster of the same name, and a seed of one leads \
+             to the other; the two stay apart"
+        ))
+    }
+
+    /// Says that this node has met nobody, although none of its seeds fails.
+    pub fn solitude_trouble(&self) -> Option<String> {
+        let has_looked =
+            *self.shared.synced.borrow() || self.shared.started.elapsed() >= SEED_GRACE;
+        let cluster = self.shared.cluster.lock();
+        let is_alone = has_looked && cluster.has_met_nobody() && cluster.seed_troubles().is_empty();
+        is_alone.then(|| {
+            let seeds = self.shared.seeds.join(", ");
+            format!("this node has met no other node; no other one answers at its seeds: {seeds}")
+        })
     }
 
     /// What `/lookup` leaves out because this node's state is full, one sentence each.
@@ -86,7 +110,8 @@ impl Handle {
         };
         let is_stopped = self.shared.cluster.lock().is_stopped();
         if is_stopped || (!is_synced && is_refused()) {
-            return Some(self.troubles().join("; "));
+            let all = self.troubles().into_iter().chain(self.other_cluster_trouble());
+            return Some(Vec::from_iter(all).join("; "));
         }
         self.address_trouble()
     }
@@ -139,8 +164,7 @@ fn seed_sentence(name: &str, failure: SeedFailure) -> String {
              before you upgrade them"
         }
         SeedTrouble::OtherCluster => {
-            "refuses this node, because it belongs to another cluster of the same name: compare \
-             the files cluster.id"
+            "refuses this node, because it belongs to another cluster of the same name"
         }
     };
     match failure.addr.filter(|addr| addr.to_string() != name) {

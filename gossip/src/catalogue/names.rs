@@ -190,15 +190,6 @@ impl Catalogue {
         }
     }
 
-    /// Drops all names of other nodes.
-    pub(crate) fn drop_inherited(&mut self, now: Moment) {
-        let Names { orphans, inherited, stored, .. } = &self.names;
-        let all = orphans.keys().chain(inherited.keys()).chain(&stored.inherited);
-        for name in Vec::from_iter(all.cloned()) {
-            self.drop_name(name, now);
-        }
-    }
-
     /// Applies a deletion that is meant for an owner that is gone. Otherwise this node would show
     /// the deleted names, or keep them for that owner.
     pub(crate) fn apply_relayed(&mut self, change_request: ChangeRequest, now: Moment) {

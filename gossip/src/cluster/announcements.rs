@@ -59,6 +59,16 @@ impl Cluster {
         self.membership.absences_mut().take_forgotten()
     }
 
+    /// The members that have died, and whose addresses new nodes have taken since the last call.
+    pub fn take_replaced(&mut self) -> Vec<NodeId> {
+        self.membership.absences_mut().take_replaced()
+    }
+
+    /// Notes that a member is dead, because a new node has its address for clients.
+    pub fn note_replaced(&mut self, node: NodeId) {
+        self.membership.absences_mut().note_replaced(node);
+    }
+
     /// Notes that a member is down. If it died before it could answer, others may know its time.
     pub(super) fn ask_about_down_member(&mut self, member: &Identity) {
         if !self.membership.absences().has_announced(member) {
@@ -73,6 +83,12 @@ impl Cluster {
             .record(ProducerId::NSQD)
             .filter(|_| node_state.epoch == member.epoch)
             .map(|it| &**it)
+    }
+
+    /// Whether a member may understand the messages that 0.6.0 lacks. That release only counts them
+    /// as malformed.
+    pub(super) fn may_be_of_this_release(&self, member: &Identity) -> bool {
+        self.record_of(member).is_none_or(ProducerRecord::is_current_release)
     }
 
     fn takes_announcements(&self, member: &Identity) -> bool {
@@ -146,7 +162,7 @@ impl Cluster {
             self.send_to_member(now, peer, Message::Announcements(some.to_vec()));
         }
 
-        if with_down && self.record_of(&peer).is_some_and(ProducerRecord::is_current_release) {
+        if with_down && self.may_be_of_this_release(&peer) {
             let silent = self.latest_silent_members(now);
             if !silent.is_empty() {
                 self.send_to_member(now, peer, Message::SilentMembers(silent));

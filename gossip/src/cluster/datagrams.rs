@@ -143,7 +143,7 @@ impl Cluster {
                 }
             }
             Message::Digest { view, buckets, cluster } => {
-                self.share_id(peer.node, cluster);
+                self.share_id(now, peer.node, cluster);
                 let values: Vec<u32> = buckets.into_iter().map(u32::from_le_bytes).collect();
                 self.compare_digest(now, peer, view, &values);
             }
@@ -157,6 +157,9 @@ impl Cluster {
             }
             Message::Announcements(all) => self.membership.take_announcements(now, &all),
             Message::SilentMembers(all) => self.note_missing(now, &all),
+            Message::AwaitsSeed => self.id_state.postpone_draw(now),
+            Message::AskSeedNames => self.answer_with_seed_names(now, peer),
+            Message::SeedNames(names) => self.take_seed_names(peer, names),
             Message::LookupNotes(notes) => self.receive_lookup_notes(notes),
             Message::ChangeRequest(change_request) => {
                 let before = self.catalogue.own().ver;

@@ -23,6 +23,16 @@ impl Cluster {
         self.boot.seeds == 0 || self.join.seed_addrs().is_some_and(|all| all.iter().all(is_here))
     }
 
+    /// Whether this node has seeds that may be other nodes, and has reached none of them.
+    pub(super) fn awaits_seed(&self) -> bool {
+        self.boot.seeds > 0 && !self.seeds.has_reached_any(&self.boot, self.membership.active())
+    }
+
+    /// Whether this node has seeds, and has never had a member.
+    pub fn has_met_nobody(&self) -> bool {
+        self.boot.seeds > 0 && self.exchanged_at.is_none() && self.membership.active().is_empty()
+    }
+
     /// Whether no other node can know this one: it has no seeds, and has never had a member.
     pub fn is_unknown(&self) -> bool {
         self.boot.seeds == 0

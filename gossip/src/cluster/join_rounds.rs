@@ -78,11 +78,6 @@ impl JoinRounds {
         self.peers.contains(&to) && !self.seeds_at.contains(&to)
     }
 
-    /// Whether a seed has led to `addr` in the last round.
-    pub(super) fn is_seed(&self, addr: SocketAddr) -> bool {
-        self.seeds_at.contains(&addr)
-    }
-
     pub(super) fn is_synced(&self) -> bool {
         self.is_synced
     }

@@ -7,12 +7,16 @@ use std::time::Duration;
 use grapevine_protocol::Moment;
 
 use crate::NodeId;
+use crate::identity::Identity;
 
 /// Time between two log lines with the same reason.
 const LOG_PERIOD: Duration = Duration::from_secs(60);
 
 /// A node that cannot join calls its seeds more often than this.
 const CALLER_REMEMBERED: Duration = Duration::from_secs(20);
+
+/// For how long a node of another cluster is reported. Calls to seeds come about every 15 s.
+const OTHER_CLUSTER_REMEMBERED: Duration = Duration::from_secs(45);
 
 /// Most nodes of other clusters or versions in the log.
 const FOREIGN_NODES_MAX: usize = 64;
@@ -25,6 +29,8 @@ pub(super) struct RefusalLog {
     /// When a caller was last refused for its key, and its address. Datagrams do not count: those
     /// for a former owner of this address look forged too.
     caller: Option<(Moment, IpAddr)>,
+    /// When a seed has last led to or from a node of another cluster, and that node.
+    other_cluster: Option<(Moment, Identity)>,
     /// Nodes of other clusters or versions that the log has named.
     foreign_nodes: Vec<NodeId>,
 }
@@ -39,6 +45,17 @@ impl RefusalLog {
     pub(super) fn recent_caller(&self, now: Moment) -> Option<IpAddr> {
         let (at, caller) = self.caller?;
         (now.since(at) < CALLER_REMEMBERED).then_some(caller)
+    }
+
+    /// Notes that a seed has led to or from a node of another cluster.
+    pub(super) fn note_other_cluster(&mut self, other: Identity, now: Moment) {
+        self.other_cluster = Some((now, other));
+    }
+
+    /// That node, if this has just happened.
+    pub(super) fn recent_other_cluster(&self, now: Moment) -> Option<Identity> {
+        let (at, other) = self.other_cluster?;
+        (now.since(at) < OTHER_CLUSTER_REMEMBERED).then_some(other)
     }
 
     /// Notes a node of another cluster or version. Returns whether to log it: once for each node.

@@ -182,6 +182,18 @@ impl Seeds {
         }
     }
 
+    /// Whether a seed has led to another member, or all seeds lead only to this node.
+    pub(super) fn has_reached_any(&self, boot: &Boot, active: &BTreeMap<NodeId, Identity>) -> bool {
+        let destination = |addr: &SocketAddr| self.destination(*addr, boot, active);
+        let is_own =
+            |addr: &SocketAddr| *addr == boot.addr || destination(addr) == Destination::Own;
+        let is_member =
+            |addr: &SocketAddr| !is_own(addr) && destination(addr) != Destination::Unknown;
+        let is_only_own = |seed: &Seed| !seed.addrs.is_empty() && seed.addrs.iter().all(is_own);
+        self.seeds.values().any(|seed| seed.was_met || seed.addrs.iter().any(is_member))
+            || self.seeds.len() == boot.seeds && self.seeds.values().all(is_only_own)
+    }
+
     /// Whether a seed has never answered. It may be beyond a partition, with a cluster of which
     /// no member is known here.
     pub(super) fn has_silent(&self, boot: &Boot, active: &BTreeMap<NodeId, Identity>) -> bool {

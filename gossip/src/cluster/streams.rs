@@ -21,7 +21,9 @@ use crate::envelope::Sender;
 use crate::framing::STREAM_BYTES_MAX;
 use crate::identity::{ClusterId, Identity};
 use crate::membership::MEMBERS_MAX;
-use crate::message::{Ask, FRAME_BYTES_MAX, Frame, Head, MemberState, Message, Purpose};
+use crate::message::{
+    Ask, FRAME_BYTES_MAX, Frame, Head, MemberState, Message, Purpose, are_seed_names_bounded,
+};
 use crate::node_state::{NODE_STATE_BYTES_MAX, Snapshot};
 use encryption::StreamEncryption;
 
@@ -104,6 +106,8 @@ pub(super) struct Conn {
     turns: u32,
     /// Members listed by a caller that is not accepted yet.
     unproven: Option<Listed>,
+    /// The names of the caller's seeds, if it has sent them.
+    seed_names: Option<Vec<String>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -140,6 +144,7 @@ impl Conn {
             trouble: None,
             turns: 0,
             unproven: None,
+            seed_names: None,
         }
     }
 
@@ -149,6 +154,14 @@ impl Conn {
 
     pub(super) fn is_join(&self) -> bool {
         matches!(self.role, Role::Opener(Purpose::Join))
+    }
+
+    pub(super) fn was_introduced(&self) -> bool {
+        self.seed_names.is_some()
+    }
+
+    pub(super) fn take_seed_names(&mut self) -> Vec<String> {
+        self.seed_names.take().unwrap_or_default()
     }
 
     /// Whether the stream is part of a round of calls to seeds.
@@ -319,11 +332,14 @@ impl Cluster {
                     }
                     true
                 }
+                Frame::SeedNames(names) if conn.is_acceptor() && are_seed_names_bounded(&names) => {
+                    conn.seed_names.replace(names).is_none()
+                }
                 _ => false,
             };
         };
         match frame {
-            Frame::Hello { .. } | Frame::EpochTaken { .. } => return false,
+            Frame::Hello { .. } | Frame::EpochTaken { .. } | Frame::SeedNames(_) => return false,
             Frame::Members { members, left } => {
                 return self.take_members(now, id, Listed { members, left });
             }
@@ -422,10 +438,7 @@ impl Cluster {
         let is_refused =
             purpose == Purpose::Pull && matches!(role, Role::Opener(Purpose::Join | Purpose::Sync));
         if is_refused {
-            // If this node has just changed to the other's cluster, it calls again.
-            if !is_own {
-                self.log_foreign_node(identity);
-            }
+            self.log_foreign_node(identity);
             return false;
         }
         self.admit(now, id, identity, purpose);
@@ -581,6 +594,12 @@ impl Cluster {
                 }
             }
             Role::Opener(purpose) => {
+                if purpose == Purpose::Join
+                    && let Some(names) = self.seed_names.take_introduction(to)
+                {
+                    conn.seed_names = Some(names.clone());
+                    self.write(id, &Frame::SeedNames(names));
+                }
                 // An address from the last run may now belong to another cluster, so do not join by
                 // it. A node without seeds has no other addresses.
                 let is_guess = self.boot.seeds > 0 && self.join.is_guess(to);

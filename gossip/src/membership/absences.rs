@@ -18,10 +18,10 @@ use crate::identity::Identity;
 use crate::message::{Announcement, ForgetAfter};
 
 /// Most forgotten members whose addresses are still called, and for how long.
-const FORGOTTEN_MAX: usize = 4096;
+const FORGOTTEN_MAX: usize = 512;
 const CALLED_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Most members that wait for [`Absences::take_forgotten`].
+/// Most members that wait for [`Absences::take_forgotten`], and for [`Absences::take_replaced`].
 const UNTAKEN_MAX: usize = 256;
 
 /// How this node knows of an absence.
@@ -60,12 +60,18 @@ pub struct Absences {
     announced: BTreeMap<NodeId, (u64, ForgetAfter)>,
     absent: BTreeMap<NodeId, Absence>,
     untaken: Vec<Identity>,
+    replaced: Vec<NodeId>,
 }
 
 impl Default for Absences {
     fn default() -> Self {
-        let announced = BTreeMap::new();
-        Self { own: ForgetAfter::Unset, announced, absent: BTreeMap::new(), untaken: Vec::new() }
+        Self {
+            own: ForgetAfter::Unset,
+            announced: BTreeMap::new(),
+            absent: BTreeMap::new(),
+            untaken: Vec::new(),
+            replaced: Vec::new(),
+        }
     }
 }
 
@@ -205,7 +211,23 @@ impl Absences {
 
     /// Ends the absence of a member that runs, and of any other one that had its address.
     pub(super) fn note_up(&mut self, member: &Identity) {
-        self.absent.retain(|node, it| *node != member.node && it.identity.addr != member.addr);
+        self.absent.remove(&member.node);
+        let former = self.absent.extract_if(.., |_, it| it.identity.addr == member.addr);
+        for (node, _) in Vec::from_iter(former) {
+            self.note_replaced(node);
+        }
+    }
+
+    /// Notes that a new node has the address of one that has not left.
+    pub(crate) fn note_replaced(&mut self, node: NodeId) {
+        if self.replaced.len() < UNTAKEN_MAX && !self.replaced.contains(&node) {
+            self.replaced.push(node);
+        }
+    }
+
+    /// Those nodes, since the last call.
+    pub(crate) fn take_replaced(&mut self) -> Vec<NodeId> {
+        std::mem::take(&mut self.replaced)
     }
 
     /// Ends the absence of a node that has left in `epoch`.

@@ -10,7 +10,7 @@ use grapevine_gossip::codec::{SwimCodec, encode};
 use grapevine_gossip::config::Timings;
 use grapevine_gossip::envelope::{EnvelopeCodec, Sender};
 use grapevine_gossip::identity::{Identity, is_epoch_jump, next_epoch};
-use grapevine_gossip::membership::{MEMBERS_MAX, Membership, SwimRefusal};
+use grapevine_gossip::membership::{DEPARTURES_SHARED, MEMBERS_MAX, Membership, SwimRefusal};
 use grapevine_gossip::message::{Datagram, Liveness, MemberState, describe};
 use grapevine_protocol::Moment;
 
@@ -224,13 +224,15 @@ fn members_beyond_the_maximum_are_not_taken_up() {
 fn the_nodes_that_left_last_are_remembered() {
     let now = Moment(SECOND);
     let mut membership = membership();
+    let last = DEPARTURES_SHARED as u64;
     // Later nodes have lower ids.
-    for number in 0..=MEMBERS_MAX as u64 {
+    for number in 0..=last {
         assert!(membership.mark_left(now, NodeId(100_000 - number), 9 + number));
     }
-    let latest = NodeId(100_000 - MEMBERS_MAX as u64);
+    membership.tick(now);
+    let latest = NodeId(100_000 - last);
     let first = NodeId(100_000);
-    assert!(!membership.mark_left(now, latest, 9 + MEMBERS_MAX as u64), "still known");
+    assert!(!membership.mark_left(now, latest, 9 + last), "still known");
     assert!(!membership.left().contains_key(&first), "forgotten");
     assert!(!membership.mark_left(now, first, 9), "it does not push out a later one");
 }

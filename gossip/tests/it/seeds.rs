@@ -147,7 +147,7 @@ fn a_seed_with_another_name_or_cluster_id_says_which() {
     let mut net = Net::default();
     for (number, seeds) in [(1, &[][..]), (2, &[addr(1)])] {
         let node = net.start(u64::from(number), 5, addr(number), seeds);
-        net.nodes[node].cluster.restore(ClusterId(u64::from(number)), true);
+        net.nodes[node].cluster.restore_id(ClusterId(u64::from(number)));
     }
     assert_eq!(trouble_of(&mut net), SeedTrouble::OtherCluster);
 }

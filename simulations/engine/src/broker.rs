@@ -110,6 +110,8 @@ pub(crate) struct Host {
     pub(crate) store: Store,
     /// Its process, if one runs.
     pub(crate) process: Option<Process>,
+    /// The members that it reached at its last look, each with its epoch.
+    pub(crate) members_in_reach: std::collections::BTreeSet<(usize, u64)>,
     /// Whether its disk has lied about fsync at some time.
     pub(crate) has_lied: bool,
     /// Its wall clock jumps at some time.

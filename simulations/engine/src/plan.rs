@@ -203,6 +203,9 @@ pub struct Knobs {
     pub deletions_kept: Option<Duration>,
     /// How long node states of dead nodes are kept.
     pub detached_kept: Option<Duration>,
+    /// Time from the start of a node until it draws an id for its cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id_draw_after: Option<Duration>,
     /// Probability that a `buggify!` site is active in a run, and that an active site fires.
     pub buggify: f64,
 }

@@ -12,6 +12,7 @@
 mod arrivals;
 pub(crate) mod broker;
 mod clock;
+mod dns;
 mod evidence;
 mod faults;
 mod hooks;
@@ -101,6 +102,8 @@ pub struct World<'r> {
     brokers: Option<Box<Brokers>>,
     /// Since when no fault is active (ns). `u64::MAX`: some fault is.
     quiet_since: u64,
+    /// Until when the seeds' names give wrong answers (ns).
+    dns_stale_until: u64,
     last_wake: LastWake,
     /// Whether a timer caused the outputs that are carried out.
     is_waking: bool,
@@ -131,6 +134,7 @@ impl<'r> World<'r> {
             workload: Domain::new(plan.seed, "workload"),
             brokers: Brokers::new(plan),
             quiet_since: 0,
+            dns_stale_until: 0,
             last_wake: LastWake::default(),
             is_waking: false,
             progress: Rc::default(),

@@ -123,6 +123,9 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
             let how = if *is_graceful { "stops" } else { "is lost with its disk" };
             format!("node {node} {how}, and a new machine replaces it {} later", text::time(*gap))
         }
+        Fault::StaleDns { ttl } => {
+            format!("the seeds' names give stale or partial answers for {}", text::time(*ttl))
+        }
         Fault::Snapshot { age, .. } => {
             format!("node {node} goes back to a snapshot of {} ago", text::time(*age))
         }

@@ -293,6 +293,7 @@ fn knobs(table: &Key<'_>, drawn: &Knobs) -> Knobs {
         reconnect_period: or("reconnect_period", drawn.reconnect_period),
         deletions_kept: or("deletions_kept", drawn.deletions_kept),
         detached_kept: or("detached_kept", drawn.detached_kept),
+        id_draw_after: or("id_draw_after", drawn.id_draw_after),
         buggify: table.get("buggify").draw().filter(|it| *it != 0.0).unwrap_or(drawn.buggify),
     }
 }

@@ -84,8 +84,9 @@ fn action(plan: &Plan, fault: &Fault) -> (&'static str, Value) {
         }
         Fault::Leave { restart, .. } => ("stop", json!({ "restart": restart.map(span::format) })),
         Fault::Pause { .. } => ("freeze", json!({})),
-        Fault::Replace { is_graceful, gap, .. } => {
-            ("replace", json!({ "graceful": is_graceful, "gap": span::format(*gap) }))
+        Fault::Replace { is_graceful, gap, is_address_reused, .. } => {
+            let (gap, reused) = (span::format(*gap), is_address_reused.then_some(true));
+            ("replace", json!({ "graceful": is_graceful, "gap": gap, "address_reused": reused }))
         }
         Fault::Clock { wall_jump_ms, rate, .. } => {
             ("clock", json!({ "jump": format!("{wall_jump_ms}ms"), "rate": rate }))

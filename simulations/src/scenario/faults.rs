@@ -52,7 +52,7 @@ enum Length {
 }
 
 /// Each action that a `[[fault]]` may have: its key, its length, and its faults.
-const ACTIONS: [(&str, Length, Make); 24] = {
+const ACTIONS: [(&str, Length, Make); 25] = {
     use Length::{AtOnce, Lasts};
     use Make::{AtNode, Itself, Repairs, Where};
     [
@@ -69,6 +69,7 @@ const ACTIONS: [(&str, Length, Make); 24] = {
         ("restart", AtOnce, AtNode(|of, node| crash(of, node, Some(of.or("down", 100 * MS))))),
         ("leave", AtOnce, AtNode(leave)),
         ("replace", AtOnce, AtNode(replace)),
+        ("stale_dns", Lasts, Itself(stale_dns)),
         ("start", AtOnce, AtNode(|_, node| Ok(Fault::Start { node }))),
         ("new_address", AtOnce, AtNode(|_, node| Ok(Fault::NewAddress { node }))),
         ("snapshot", AtOnce, AtNode(|of, node| Ok(Fault::Snapshot { node, age: of.of("age") }))),
@@ -294,7 +295,12 @@ fn leave(of: &Key<'_>, node: usize) -> Checked<Fault> {
 
 fn replace(of: &Key<'_>, node: usize) -> Checked<Fault> {
     let is_graceful = of.get("graceful").flag().unwrap_or(true);
-    Ok(Fault::Replace { node, is_graceful, gap: of.or("gap", SECOND) })
+    let is_address_reused = of.get("address_reused").flag().unwrap_or(false);
+    Ok(Fault::Replace { node, is_graceful, gap: of.or("gap", SECOND), is_address_reused })
+}
+
+fn stale_dns(Repetition { action, at, lasts, .. }: &Repetition<'_>) -> Checked<Vec<Piece>> {
+    Ok(vec![(*at, *lasts, Fault::StaleDns { ttl: action.of("ttl") })])
 }
 
 fn clock(of: &Key<'_>, node: usize) -> Checked<Fault> {

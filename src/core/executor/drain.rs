@@ -62,6 +62,8 @@ pub enum Need {
 pub struct Drain {
     /// The end of `-drain-on-stop`.
     deadline: Option<Moment>,
+    /// Whether other nodes may come within reach before that.
+    awaits_nodes: bool,
     /// Number of checks in a row that have found nothing to wait for.
     empty_checks: u32,
 }
@@ -69,7 +71,12 @@ pub struct Drain {
 impl Drain {
     /// The drain before a stop.
     pub(crate) const fn until(deadline: Moment) -> Self {
-        Self { deadline: Some(deadline), empty_checks: 0 }
+        Self { deadline: Some(deadline), awaits_nodes: false, empty_checks: 0 }
+    }
+
+    /// Lets it wait with its messages even while no other node is known to stay.
+    pub(crate) const fn await_nodes(&mut self) {
+        self.awaits_nodes = true;
     }
 
     /// Decides whether the drain is over. Call this every [`DRAIN_PERIOD`] while the node drains.
@@ -90,7 +97,10 @@ impl Drain {
         let must_wait = match self.deadline {
             None => !needs.is_empty() || !executor.unfinished().is_empty(),
             Some(deadline) => {
+                let has_messages =
+                    |need: &Need| matches!(need, Need::Export(_) | Need::Replicas(_));
                 needs.iter().any(|need| executor.can_meet(need))
+                    || self.awaits_nodes && needs.iter().any(has_messages)
                     || host.topics().iter().any(|it| it.stored().lock().has_work_until(deadline))
             }
         };
@@ -164,12 +174,17 @@ impl<H: Host> Executor<'_, H> {
         all.into_iter().filter(|(_, messages)| *messages > 0).collect()
     }
 
+    /// The number of messages that have no replicas, and are in no chapter that could get some.
+    pub(crate) fn unexported(self) -> u64 {
+        self.host().topics().iter().map(|it| it.stored().lock().unreplicated()).sum()
+    }
+
     /// Why other nodes cannot do without this one.
     pub fn needs(self) -> Vec<Need> {
         let host = self.host();
         let mut needs = Vec::new();
         // This comes first, because an export turns these messages into the next kind.
-        let unexported = host.topics().iter().map(|it| it.stored().lock().unreplicated()).sum();
+        let unexported = self.unexported();
         if unexported > 0 {
             needs.push(Need::Export(unexported));
         }
@@ -209,7 +224,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Whether waiting may end a need. If no node stays, only consumers can take messages.
-    pub(crate) fn can_meet(self, need: &Need) -> bool {
+    fn can_meet(self, need: &Need) -> bool {
         let replicator = self.host().replicator();
         let may_hand_over = replicator.may_hand_over(self.host().now().mono);
         match need {

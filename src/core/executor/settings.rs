@@ -94,8 +94,17 @@ pub(crate) struct SettingsState {
     /// When this node first had the settings of another one, in Unix milliseconds. Earlier requests
     /// were not about its queues, which may have been imported, or restored from a backup.
     member_since: Mutex<Option<u64>>,
+    merged: Mutex<Option<Merged>>,
     /// What this node finishes in a replica if it becomes the primary. No lock is taken under this.
     dropped: Mutex<DroppedRecords>,
+}
+
+/// The last time that this process has given up its cluster id for another one.
+#[derive(Clone, Copy)]
+struct Merged {
+    count: u64,
+    /// Unix milliseconds.
+    at: u64,
 }
 
 /// An entry that is new to this node.
@@ -248,12 +257,16 @@ impl<H: Host> Executor<'_, H> {
             mutant!(IgnoresMissedDrops && cutoff.is_some_and(|it| !it.covers_all()), continue);
             self.follow(subject, cutoff);
         }
-        if self.host().replicator().raise_horizon(theirs.horizon) {
+        self.follow_horizon(theirs.horizon);
+        self.write_settings();
+        Ok(!learned.is_empty())
+    }
+
+    fn follow_horizon(self, horizon: u64) {
+        if self.host().replicator().raise_horizon(horizon) {
             self.state().settings().unsaved.lock().note_horizon();
             self.host().settings_changed();
         }
-        self.write_settings();
-        Ok(!learned.is_empty())
     }
 
     /// Whether this node applies an entry to its queues. What is in force holds for every node. A

@@ -1,7 +1,7 @@
 //! The steps of a clean stop, which share one deadline.
 //!
 //! 1. With `-drain-on-stop`, the node waits for consumers, and until the nodes that stay have all
-//!    its messages.
+//!    its messages. It uses all that time for them, unless it has never had a cluster.
 //! 2. It moves its homes, while the clients of its gateway answer the messages that they have. The
 //!    deadline moves too, for as long as that makes progress.
 //! 3. It refuses publishes with replicas, ends its deliveries, and hands its chapters over. Running
@@ -17,7 +17,7 @@ use grapevine_protocol::Moment;
 use grapevine_replication::{HOME_MOVE_MAX, Input, Leaving, RemoteReplica, Replicator, Role};
 use tracing::{info, warn};
 
-use crate::drain::{DRAIN_PERIOD, Drain, Need};
+use crate::drain::{DRAIN_PERIOD, Drain};
 use crate::{Executor, Host};
 
 /// The shortest time for which a stop waits for the answers of the gateway's clients.
@@ -76,6 +76,8 @@ pub struct Stop {
     overtime: Duration,
     /// The drain and the time of its next check, until it is over. It may outlast the first phase.
     drain: Option<(Drain, Moment)>,
+    /// The messages that no remaining node has, as far as they should have moved.
+    messages_left: u64,
     phase: Phase,
 }
 
@@ -105,6 +107,7 @@ impl Stop {
             is_hurried: false,
             overtime: Duration::ZERO,
             drain,
+            messages_left: 0,
             phase: Phase::Delivering,
         }
     }
@@ -113,6 +116,20 @@ impl Stop {
     #[must_use]
     pub const fn with_stop_wait(self, stop_wait: Duration) -> Self {
         Self { stop_wait, ..self }
+    }
+
+    /// Says whether the node has seeds, or has ever had a member. Its drain then waits for others.
+    #[must_use]
+    pub const fn in_cluster(mut self, is_in_cluster: bool) -> Self {
+        if is_in_cluster && let Some((drain, _)) = &mut self.drain {
+            drain.await_nodes();
+        }
+        self
+    }
+
+    /// After the last step, the number of messages that `-drain-on-stop` has left on this disk.
+    pub const fn messages_left_by_drain(&self) -> u64 {
+        if self.drain_on_stop.is_zero() { 0 } else { self.messages_left }
     }
 
     /// Whether the caller must begin a drain before the first step.
@@ -248,8 +265,8 @@ impl Stop {
                     return StopStep::WaitUntil(now + POLL_PERIOD);
                 }
                 let has_drained = !self.drain_on_stop.is_zero();
-                let left = executor.host().replicator().messages_to_hand_over(has_drained);
-                warn_of_messages_left(left);
+                self.messages_left =
+                    executor.host().replicator().messages_to_hand_over(has_drained);
                 self.phase = Phase::AwaitingWorkers;
                 StopStep::AwaitWorkers
             }
@@ -302,7 +319,25 @@ impl Stop {
             {
                 StopStep::WaitUntil(now + POLL_PERIOD)
             }
-            _ => StopStep::Exit,
+            _ => {
+                self.count_messages_left(executor);
+                StopStep::Exit
+            }
+        }
+    }
+
+    /// Adds the messages outside chapters, which workers could finish until now.
+    fn count_messages_left<H: Host>(&mut self, executor: Executor<'_, H>) {
+        if !self.drain_on_stop.is_zero() {
+            self.messages_left += executor.unexported();
+        }
+        let messages = self.messages_left;
+        if messages > 0 {
+            // The node may be cut off from a fleet whose autoscaler deletes its disk next.
+            warn!(
+                messages,
+                "messages could not be handed over to a remaining node; keep this disk"
+            );
         }
     }
 
@@ -338,22 +373,8 @@ impl Stop {
             return;
         }
         self.drain = None;
-        if let Some(need @ Need::Export(messages)) = executor.needs().first() {
-            if executor.can_meet(need) {
-                warn_of_messages_left(*messages);
-            } else {
-                // The node may be cut off from a fleet whose autoscaler deletes its disk next.
-                warn!(messages, "no reachable node can take the messages; keep this disk");
-            }
-        }
         let left: u64 = executor.unfinished().iter().map(|left| left.messages).sum();
         info!(left, "drained before shutdown");
-    }
-}
-
-fn warn_of_messages_left(messages: u64) {
-    if messages > 0 {
-        warn!(messages, "messages could not be handed over to a remaining node; keep this disk");
     }
 }
 

@@ -73,6 +73,7 @@ pub const POINTS: &[&str] = &[
     "refusal_contradicted",
     "member_moved",
     "member_replaced",
+    "groups_merged",
     "member_left_unheard",
     "down_not_taught",
     "reply_curbed",
@@ -123,6 +124,7 @@ pub const POINTS: &[&str] = &[
     "backlog_replicated",
     "export_on_full_disk",
     "interrupted_export_discarded",
+    "idle_stream_closed",
     "node_replaced",
     "forgotten_node_returns",
     // The shared log.

@@ -454,6 +454,10 @@ mutants! {
         "the legs of a lookup consumer get the credits that its own subscription still uses",
     F20 LegCreatesChannel Fleet
         "the leg of a lookup consumer creates a channel, and so undoes its deletion",
+    F21 KeepsSeedNamesToItself Fleet
+        "a node that is refused for its cluster id does not name its seeds",
+    F22 MergesWithAnyName Fleet
+        "two clusters merge if a seed of one is any DNS name",
 
     Canary Canary Canary
         "a write of this node's own is lost at once",

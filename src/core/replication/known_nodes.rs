@@ -161,6 +161,11 @@ impl KnownNodes {
         self.is_unsaved = true;
     }
 
+    /// Removes the entry of a node with which this one has nothing to do at present.
+    pub(crate) fn remove(&mut self, node: NodeId) {
+        self.is_unsaved |= self.entries.remove(&node).is_some();
+    }
+
     /// Whether this process has probably dropped an entry that another node still has.
     pub(crate) fn has_dropped(&self, node: NodeId, entry: &KnownNode) -> bool {
         self.get(node).is_none() && self.dropped_epoch >= Some(entry.epoch)

@@ -37,6 +37,7 @@
 //! |---|---|
 //! | `replica`, `replica_map` | this node's replicas, and what is known about the others |
 //! | `liveness` | which other nodes run, and since when they are gone |
+//! | `partners` | to which members a node without replicas has streams |
 //! | `stream` | the state of the stream to one node |
 //! | `publish` | beginning chapters, and acknowledging publishes |
 //! | `ending` | when the state of other nodes ends a chapter |

@@ -43,6 +43,7 @@ mod liveness;
 #[cfg(test)]
 mod model_tests;
 pub(crate) mod output_queue;
+mod partners;
 mod placement;
 pub(crate) mod primaries;
 mod primary;
@@ -87,6 +88,7 @@ use self::home::Homes;
 use self::idle::ActiveSet;
 use self::liveness::Liveness;
 use self::output_queue::OutputQueue;
+use self::partners::Partners;
 use self::placement::Placement;
 use self::rebuilt::Rebuilds;
 use self::remaining::RemainingNodes;
@@ -164,6 +166,7 @@ pub struct Replicator {
     bundles: Bundles,
     metrics: Metrics,
     next_round: Moment,
+    partners: Partners,
     placement: Placement,
     /// The chapters whose progress the last round wants saved, the most urgent last.
     unsaved_progress: Vec<Chapter>,
@@ -221,6 +224,7 @@ impl Replicator {
             bundles: Bundles::default(),
             metrics: Metrics::default(),
             next_round: Moment::default(),
+            partners: Partners::default(),
             placement: Placement::default(),
             unsaved_progress: Vec::new(),
         }
@@ -351,12 +355,15 @@ impl Replicator {
         if let Some(stream) = self.streams.get(&node).filter(|stream| stream.epoch >= epoch) {
             return stream.epoch == epoch;
         }
-        self.liveness.member(node).is_some_and(|member| member.epoch == epoch)
+        let member = self.liveness.member(node).or(self.partners.other(node));
+        member.is_some_and(|member| member.epoch == epoch)
     }
 
     fn set_members(&mut self, now: Moment, mut members: Vec<Member>) {
         members.retain(|member| !self.is_hanging(member.node));
+        let members = self.choose_partners(now, members);
         let change = self.liveness.set_members(now, members.into_iter());
+        self.forget_former_partners();
 
         // After the horizon it makes no difference that a node was here.
         let Config { repair_after, forget_after, .. } = self.config;

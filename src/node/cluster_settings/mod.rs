@@ -5,6 +5,7 @@
 
 mod fetch;
 pub(crate) mod horizon;
+mod merge;
 pub(crate) mod policies;
 pub(crate) mod policy_file;
 mod sections;

@@ -5,7 +5,7 @@
 //! comes within reach. A node that starts asks before it serves clients.
 //!
 //! ```text
-//! both nodes   revision | the steps of a `Comparison` | done
+//! both nodes   revision and cluster id | the steps of a `Comparison` | done
 //! ```
 //! While two nodes agree, an exchange costs only the hashes of the first step. A member of release
 //! 0.6.0 that fetches the policies sends an empty frame in the place of the revision, and gets
@@ -35,7 +35,7 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, timeout};
 use tracing::{debug, warn};
 
-use super::sections;
+use super::{merge, sections};
 use crate::exchange::{Exchange, TIME_MAX};
 use crate::registry::Registry;
 
@@ -56,7 +56,7 @@ const ARRIVALS_INTERVAL: Duration = Duration::from_millis(200);
 const MEMBERS_PER_INTERVAL: usize = 32;
 const ARRIVALS_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The first frame of a node that asks for a comparison.
+/// The beginning of the first frame of a node that asks for a comparison.
 pub(super) const REVISION: [u8; 1] = [1];
 
 /// Exchanges the settings with the other nodes, and waits up to `wait` for both sides to apply
@@ -231,15 +231,26 @@ async fn exchange(
 ) -> bool {
     let exchanged = timeout(TIME_MAX, async {
         let mut stream = opening.await?;
-        let wants_sections = stream.swap(&REVISION).await?.is_empty();
+        let (cluster, merges) = registry.cluster().handle().cluster_id_and_merges();
+        let greeting = stream.swap(&merge::greeting(cluster)).await?;
+        merge::check_greeting(&greeting, cluster)?;
+        let wants_sections = greeting.is_empty();
+        if merges > 0 {
+            let noted = registry.with_settings(move |executor| executor.note_merges(merges));
+            noted.await.ok_or(io::ErrorKind::Interrupted)?;
+        }
         let theirs = match wants_sections {
             true => swap_whole_sections(registry, &mut stream).await?,
             false => compare(registry, &mut stream).await?,
         };
         if let Some(mut theirs) = theirs {
             theirs.entries.retain(is_readable);
-            let merged = registry.with_settings(|executor| executor.merge_settings(theirs)).await;
-            merged.and_then(Result::ok).ok_or(io::ErrorKind::Interrupted)?;
+            let own = Arc::clone(registry);
+            let merged = registry.with_settings(move |executor| {
+                merge::join_policies(&own, &theirs);
+                executor.merge_settings(theirs)
+            });
+            merged.await.and_then(Result::ok).ok_or(io::ErrorKind::Interrupted)?;
             // The other node may be waiting for this one to apply a request.
             stream.swap(&[]).await?;
         }

@@ -45,10 +45,26 @@ impl PeerReports {
     pub(crate) fn review(&self) {
         let transitions = self.registry.cluster().handle().recent_transitions();
         self.backlogs.set_own(self.registry.backlog(), transitions.first().map_or(0, |it| it.at));
+        self.log_replaced_members();
         if self.rounds_to_skip.try_update(Relaxed, Relaxed, |it| it.checked_sub(1)).is_err() {
             let period = self.registry.cluster().handle().watch_period(Duration::from_secs(1));
             self.rounds_to_skip.store(period.as_secs() - 1, Relaxed);
             self.review_stops();
+        }
+    }
+
+    /// Says what was lost with a dead member, because `status` no longer lists one whose address a
+    /// new node has. Only the members that had its last report know the number.
+    fn log_replaced_members(&self) {
+        for node in self.registry.cluster().handle().take_replaced() {
+            match self.backlogs.backlog_of(node).map(|backlog| backlog.only_here) {
+                Some(0) => {}
+                messages => tracing::warn!(
+                    %node, messages,
+                    "a new node has the address of a dead one; the messages that only the dead one \
+                     had are lost, unless its disk is started again"
+                ),
+            }
         }
     }
 }

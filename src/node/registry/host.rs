@@ -68,7 +68,7 @@ impl Host for Registry {
     }
 
     fn factor_changed(&self, topic: &TopicName) {
-        self.activate_replication();
+        self.replicate_with_all();
         if let Some(found) = self.existing_topic(topic) {
             found.set_replicas(self.replication_factor(topic));
         }

@@ -25,13 +25,22 @@ impl Registry {
         };
         let has_chapters = self.executor().load_chapters().map_err(in_data_path)?;
         let has_factors = self.read_settings(ClusterSettings::has_factors);
-        if has_chapters || has_factors || self.policies().has_chapters() {
+        if has_factors || self.policies().has_chapters() {
+            self.replicate_with_all();
+        } else if has_chapters {
             self.activate_replication();
         }
         Ok(())
     }
 
-    /// Takes part in replication from now on. Tells the core what it has missed.
+    /// Takes part in replication with all members from now on.
+    pub(crate) fn replicate_with_all(&self) {
+        self.replication.lock().core.need_all_members();
+        self.activate_replication();
+    }
+
+    /// Takes part in replication, for as long as the core has a use for other nodes. Tells the core
+    /// what it has missed.
     pub(crate) fn activate_replication(&self) {
         if self.replication.activate() {
             return;
@@ -56,7 +65,7 @@ impl Registry {
         }
         let policies = self.policies();
         if policies.has_homes() {
-            self.activate_replication();
+            self.replicate_with_all();
             self.replication.need_lease();
         }
         self.executor().set_home_policies(policies);

@@ -153,7 +153,7 @@ impl Registry {
         let _creation = self.creating();
         self.settings_link.policies.store(Arc::clone(&policies));
         if policies.has_chapters() {
-            self.activate_replication();
+            self.replicate_with_all();
         }
         for topic in self.all_topics() {
             topic.set_policies(&policies);

@@ -66,9 +66,6 @@ pub(super) async fn run(registry: Arc<Registry>, number: u64) {
 
 /// Whether nothing needs the regular checks of each [`UPDATES_PERIOD`]. Whatever ends that wakes
 /// the driver, or can wait for its next list of members.
-///
-/// After the first drain, all nodes of a cluster without replicas keep their streams. Those checks
-/// would double the CPU time of each idle one.
 pub(super) fn is_resting(registry: &Registry) -> bool {
     let replication = registry.replication();
     if registry.default_replication_factor() > 1
@@ -158,6 +155,10 @@ impl Driver {
             }
             self.poll_members_at = now + self.members_period();
             self.run_background_jobs(now).await;
+            // Its first list of members may still bring a reason for streams.
+            if self.is_in_cluster && !self.registry.is_draining() {
+                self.replication().deactivate_if_dormant();
+            }
         }
         self.replication().submit(self.registry.clock().moment(), Input::Wake);
     }
@@ -249,7 +250,7 @@ impl Driver {
                     self.close(state, node);
                 }
                 Output::HangUp(node) => {
-                    info!(%node, "no answer from a node that left; replication stream closed");
+                    info!(%node, "replication stream closed; its node has left, or is not needed");
                     self.close(state, node);
                 }
                 Output::Acknowledge { .. } => {

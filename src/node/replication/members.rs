@@ -26,7 +26,7 @@ pub(super) fn check_lost(registry: &Registry) -> bool {
 }
 
 /// Tells the core which members are alive, and opens missing streams.
-pub(super) fn poll(registry: &Arc<Registry>) {
+pub(crate) fn poll(registry: &Arc<Registry>) {
     let replication = registry.replication();
     let (me, _) = replication.identity();
     // The first member may come, or the last one may go, while the list is being fetched.
@@ -42,7 +42,7 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     let others = all.iter().filter(|member| member.node != me);
     let others =
         others.filter(|member| member.stores_messages() && member.state != MemberState::Down);
-    let others: Vec<&agent::Member> = others.collect();
+    let mut others: Vec<&agent::Member> = others.collect();
     let own_address = registry.cluster().handle().local_address();
     for member in &others {
         let present = Ends::of(own_address, member);
@@ -68,6 +68,7 @@ pub(super) fn poll(registry: &Arc<Registry>) {
     if has_found_cluster {
         replication.lock().core.note_cluster_found();
     }
+    others.retain(|member| replication.lock().core.wants_stream(member.node));
     replication.lock().streams.note_missing(&others);
     replication.lock().streams.plan_routine_check(me);
     let to_open = replication.lock().streams.begin_openings(me, &others);

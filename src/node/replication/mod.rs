@@ -17,3 +17,5 @@ mod writes;
 
 pub(crate) use self::homes::renew_lease;
 pub(crate) use self::streams::accept;
+
+pub(crate) use self::members::poll as poll_members;

@@ -22,12 +22,13 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     );
 }
 
-/// Does `work` as soon as the node takes part in replication, and then once in each `period`.
+/// Does `work` as soon as the node takes part in replication, and once in each `period` while it
+/// does.
 async fn repeat(registry: &Arc<Registry>, period: Duration, work: fn(Executor<'_, Registry>)) {
-    while !registry.replication().is_active() {
-        task::pause(MEMBERS_PERIOD).await;
-    }
     loop {
+        while !registry.replication().is_active() {
+            task::pause(MEMBERS_PERIOD).await;
+        }
         let registry = Arc::clone(registry);
         if let Err(error) = task::blocking(move || work(registry.executor())).await {
             error!(%error, "regular work on the files of replication has failed");

@@ -7,7 +7,7 @@ use grapevine_storage::DataPathError;
 
 use crate::import::ImportError;
 
-/// Why a node cannot start; `Display` is one line for the operator.
+/// Why a node cannot start, or ends with a failure; `Display` is one line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data path is missing, not writable or used by another node.
@@ -27,6 +27,9 @@ pub enum StartError {
         /// Why the listener cannot be opened.
         error: std::io::Error,
     },
+    /// The node has stopped in order, but `-drain-on-stop` could not move all of its messages.
+    #[error("{0} messages stay on this disk")]
+    MessagesLeft(u64),
     /// TLS cannot be offered as configured; the text names the flag.
     #[error("{0}")]
     Tls(String),

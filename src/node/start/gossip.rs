@@ -38,8 +38,6 @@ pub(crate) struct Membership<'a> {
     pub(crate) is_port_named: bool,
     /// The files with the node's identity. Without them, the identity changes with each start.
     pub(crate) files: Option<&'a SmallFiles<DataDisk>>,
-    /// Whether topics are on disk.
-    pub(crate) has_topics: bool,
     /// Whether the data path is a backup, on which no node has run yet.
     pub(crate) is_restored: bool,
     pub(crate) inactive_producer_timeout: Duration,
@@ -72,7 +70,6 @@ impl Membership<'_> {
             profile: self.options.profile,
             keys,
             files: self.files.cloned(),
-            has_topics: self.has_topics,
             is_restored: self.is_restored,
             producer: Producer::default(),
             inactive_producer_timeout: self.inactive_producer_timeout,

@@ -123,7 +123,6 @@ fn membership(options: &LookupdOptions) -> Membership<'_> {
         options: &options.gossip,
         is_port_named: options.basics.given.contains_key("gossip-address"),
         files: None,
-        has_topics: false,
         is_restored: false,
         inactive_producer_timeout: options.inactive_producer_timeout,
         tombstone_lifetime: options.tombstone_lifetime,

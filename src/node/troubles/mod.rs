@@ -194,6 +194,8 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
         gossip.network_trouble().map(|text| (Kind::Network, text)),
         missing_streams_trouble(registry).map(|text| (Kind::Link, text)),
         gossip.member_that_gave_up().map(|text| (Kind::GaveUp, text)),
+        gossip.other_cluster_trouble().map(|text| (Kind::OtherCluster, text)),
+        gossip.solitude_trouble().map(|text| (Kind::MetNobody, text)),
         refused.map(|caller| (Kind::WrongKey, wrong_key(caller))),
         (!is_ok).then(|| (Kind::Storage, storage())),
         node.crashes.trouble(now).map(|text| (Kind::Crashes, text)),

@@ -328,31 +328,3 @@ fn a_starting_node_is_found_when_it_serves_and_not_before() {
     assert_eq!(cluster.nodes[1].get("/ping").text(), "OK", "who finds it is served");
     cluster.wait_until_known(&[0, 1]);
 }
-
-#[test]
-fn a_seed_leads_a_node_to_another_cluster_only_if_it_has_no_topics() {
-    let ids = ["00000000000000aa", "00000000000000bb"];
-    let mut there = Nsqd::prepare(&[]);
-    let mut comes = Nsqd::prepare(&[]);
-    for (node, id) in [&mut there, &mut comes].into_iter().zip(ids) {
-        std::fs::write(node.data_path().join("cluster.id"), id).expect("a file");
-        node.launch();
-        node.create_channel("t", "c");
-    }
-    comes.set_seeds(vec![there.gossip()]);
-    comes.restart();
-    for node in [&there, &comes] {
-        eventually("the log has both ids", || {
-            let log = node.log();
-            let told = log.lines().find(|line| line.contains("which stay apart"));
-            told.is_some_and(|line| ids.iter().all(|id| line.contains(id)))
-        });
-        assert_eq!(node.get("/nodes").json()["producers"].as_array().map(Vec::len), Some(1));
-    }
-    comes.post_ok("/topic/delete?topic=t", b"");
-    comes.restart();
-    eventually("without topics it joins", || {
-        let members = there.get("/members").json()["members"].as_array().map(Vec::len);
-        members == Some(2) && comes.get("/members").json()["cluster"] == ids[0]
-    });
-}

@@ -108,7 +108,7 @@ fn a_stop_waits_for_consumers_if_it_was_told_to_and_the_next_start_is_ordinary()
     for_a_while(Duration::from_secs(2), "the node stays", || node.is_running());
     consumer.command(&format!("FIN {id}"), None);
     eventually("the node exits", || !node.is_running());
-    assert_eq!(node.wait().code(), Some(0), "{}", node.log());
+    assert_eq!(node.wait().code(), Some(3), "{}", node.log());
 
     node.launch();
     assert_eq!(node.get("/drain").json()["draining"], false);
@@ -117,7 +117,7 @@ fn a_stop_waits_for_consumers_if_it_was_told_to_and_the_next_start_is_ordinary()
     consumer.message();
     node.signal(Signal::TERM);
     eventually("it drains", || node.get("/drain").json()["draining"] == true);
-    assert_eq!(node.terminate().code(), Some(0), "the second signal stops it at once");
+    assert_eq!(node.terminate().code(), Some(3), "the second signal stops it at once");
 }
 
 #[test]

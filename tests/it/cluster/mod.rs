@@ -3,6 +3,7 @@
 mod discovery;
 mod drain;
 mod drain_backlog;
+mod fleet;
 mod forget;
 mod late_channels;
 mod lookup_consumers;

@@ -46,7 +46,7 @@ fn the_last_node_does_not_wait_and_logs_how_many_messages_it_keeps() {
     let mut node = Nsqd::start(&["-replicas=2", "-drain-on-stop=10m"]);
     node.create_channel("t", "c");
     node.post_ok("/mpub?topic=t", b"a\nb\nc");
-    assert!(node.terminate().success());
+    assert_eq!(node.terminate().code(), Some(3));
     let log = node.log();
     let line = log.lines().find(|line| line.contains("could not be handed over"));
     assert!(line.is_some_and(|line| line.contains("messages=3")), "{log}");
@@ -71,5 +71,5 @@ fn the_drain_and_the_gateway_share_one_deadline() {
     eventually("the waits have ended", || node.log().contains("everything is written"));
     let took = began.elapsed();
     assert!((DRAIN..2 * DRAIN).contains(&took), "{took:?}");
-    assert!(node.wait().success());
+    assert_eq!(node.wait().code(), Some(3));
 }

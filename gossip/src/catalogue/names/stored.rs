@@ -189,11 +189,6 @@ impl Catalogue {
         (!self.names.stored.is_empty()).then_some(&self.names.stored.witnesses)
     }
 
-    /// Whether a name that was created here in the last run waits to be registered.
-    pub(crate) fn has_stored_own_names(&self) -> bool {
-        !self.names.stored.created.is_empty()
-    }
-
     /// Registers the names of the last run. With a witness, those that the cluster no longer has
     /// are left out.
     pub(crate) fn register_stored(&mut self, has_witness: bool, now: Moment) {

@@ -51,7 +51,7 @@ impl Cluster {
         }
         if purpose != Purpose::Pull {
             let theirs = conn.cluster;
-            self.share_id(identity.node, theirs);
+            self.share_id(now, identity.node, theirs);
             let alive = MemberState { identity, incarnation: 0, liveness: Liveness::Alive };
             self.membership.apply(now, &[alive], true);
         }
@@ -124,7 +124,8 @@ impl Cluster {
             tracing::warn!(
                 node = %other.node, address = %other.addr, cluster = %theirs,
                 own_cluster = %self.id(),
-                "this node and another belong to different clusters, which stay apart"
+                "this node and another belong to different clusters, which stay apart unless the \
+                 name of a seed joins them"
             );
         }
         is_caller

@@ -84,7 +84,8 @@ pub(super) struct ChannelEntry {
     /// A consumer received the message.
     pub(super) is_delivered: bool,
     pub(super) saved: Option<Saved>,
-    /// The most attempts in a checkpoint that has failed. It may have reached the disk all the same.
+    /// The most attempts in a checkpoint that has failed. It may have reached the disk all the
+    /// same.
     pub(super) unconfirmed_attempts: u16,
     /// Set between a crash and the next start: [`Saved::due_wall`], or that of the publish.
     pub(super) due_wall: Option<i64>,

@@ -1,6 +1,7 @@
 //! Checks which nodes list which members and topics, how soon, and at what cost.
 
 mod checks;
+mod clusters;
 mod conditions;
 mod convergence;
 mod events;
@@ -87,6 +88,8 @@ pub(crate) struct Views {
     /// Producers that operators ask to hide: node and topic.
     hidden: BTreeSet<(usize, String)>,
     has_clones: bool,
+    /// The nodes of another cluster that has the same name.
+    of_other_cluster: BTreeSet<NodeId>,
     false_downs: u64,
     /// Rules that apply only while little is wrong, and that were checked at least once.
     watched: BTreeSet<&'static str>,
@@ -138,6 +141,7 @@ impl Views {
                 })
                 .collect(),
             has_clones: plan.has_clones(),
+            of_other_cluster: BTreeSet::new(),
             false_downs: 0,
             watched: BTreeSet::new(),
             plan: plan.clone(),
@@ -150,7 +154,8 @@ impl Views {
         self.traffic.started(node);
         let owner = self.table.owner(me.node, now);
         self.measurements.viewer_starts(owner);
-        let counts = !self.plan.strangers.contains(&node);
+        let counts =
+            !self.plan.strangers.contains(&node) && !self.of_other_cluster.contains(&me.node);
         if counts && self.conditions.is_clear() && self.table.is_agreed() {
             self.measurements.joins(node, now);
         }
@@ -375,6 +380,7 @@ impl Views {
 
     /// Checks the rules that limit how long something may stay wrong.
     fn check_time_limits(&mut self, nodes: &[NodeView<'_>], now: Moment) -> Result<(), Violation> {
+        self.check_one_cluster(nodes, now)?;
         self.check_agreement(nodes, now)?;
         if !self.watched.contains("V5") && self.is_any_pair_watched(now) {
             self.watched.insert("V5");
@@ -401,6 +407,7 @@ impl Views {
         now: Moment,
         stats: &Stats,
     ) -> Result<(), Violation> {
+        self.check_one_cluster(nodes, now)?;
         self.check_agreement(nodes, now)?;
         self.check_idle(stats, now)
     }

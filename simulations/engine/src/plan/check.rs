@@ -162,6 +162,7 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
         ("knobs.reconnect_period", knobs.reconnect_period, PERIODS),
         ("knobs.deletions_kept", knobs.deletions_kept, RETENTIONS),
         ("knobs.detached_kept", knobs.detached_kept, RETENTIONS),
+        ("knobs.id_draw_after", knobs.id_draw_after, RETENTIONS),
     ] {
         all.extend(time.map(|time| (key, Span(time, limits))));
     }

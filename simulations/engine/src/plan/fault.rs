@@ -69,6 +69,16 @@ pub enum Fault {
         is_graceful: bool,
         /// Time from the end of the old node to the start of the new one.
         gap: Duration,
+        /// Whether a node of another cluster, which has the same name, runs at the old address
+        /// during the gap.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_address_reused: bool,
+    },
+    /// The seeds' names give wrong answers. Running machines keep the present ones in their caches,
+    /// and later machines find only each other. Lasts, because nodes seldom look their seeds up.
+    StaleDns {
+        /// Time until the answers are right again.
+        ttl: Duration,
     },
     /// The process is stopped: timers do not fire and the socket buffer fills. Lasts.
     Pause { node: usize },
@@ -148,6 +158,7 @@ kinds! {
     Self::Start { node } => "start", Move, None, Some(node);
     Self::Leave { node, .. } => "leave", Move, None, Some(node);
     Self::Replace { node, .. } => "replace", Move, None, Some(node);
+    Self::StaleDns { .. } => "stale_dns", Other, Heavy, None;
     Self::Pause { node } => "pause", Pause, Heavy, Some(node);
     Self::Firewall { node } => "firewall", Other, None, Some(node);
     Self::NewAddress { node } => "new_address", Other, Heavy, Some(node);
@@ -176,6 +187,11 @@ impl Fault {
     /// The worst that a fault of this kind can be.
     pub const fn severity(&self) -> Severity {
         self.entry().2
+    }
+
+    /// Whether it may divide the running nodes into groups that do not hear each other.
+    pub(crate) const fn may_divide(&self) -> bool {
+        matches!(self, Self::Partition(_) | Self::StaleDns { .. })
     }
 
     /// The affected node, if there is exactly one.

@@ -3,7 +3,7 @@
 use grapevine_gossip::cluster::Input;
 
 use super::hooks::Cause;
-use super::node::{Arrival, BALANCER, Node};
+use super::node::Arrival;
 use super::{World, kind, summary};
 use crate::outcome::Violation;
 
@@ -33,10 +33,7 @@ impl World<'_> {
                 (Input::Closed { conn, is_refused }, Cause::Stream, kind::CLOSED, payload)
             }
             Arrival::Resolved(seed) => {
-                let node = self.plan.seeds.get(seed).and_then(|&at| self.nodes.get(at));
-                let addr =
-                    if self.plan.has_balancer { Some(BALANCER) } else { node.map(Node::addr) };
-                let addrs = addr.into_iter().collect();
+                let addrs = self.resolve(index, seed).into_iter().collect();
                 (Input::Resolved { seed, addrs }, Cause::Resolved, kind::RESOLVED, seed as u64)
             }
             Arrival::Moved(addr) => (Input::Moved(addr), Cause::Resolved, kind::MOVED, 0),

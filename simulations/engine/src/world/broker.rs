@@ -216,9 +216,7 @@ impl World<'_> {
             BrokerEvent::CompareSettings => self.compare_settings(b)?,
             BrokerEvent::SetRetention => self.set_retention(b)?,
             BrokerEvent::Seek { number } => self.seek(b, number)?,
-            BrokerEvent::LateChannel { topic, channel } => {
-                self.create_late_channel(b, topic, channel)?
-            }
+            BrokerEvent::LateChannel { topic, channel } => self.create_late(b, topic, channel)?,
             BrokerEvent::Resume { topic, channel } => self.resume(b, topic, channel)?,
             BrokerEvent::JobCommand => self.continue_job_command(b)?,
             BrokerEvent::EndDrain => self.end_drain(b, index)?,

@@ -91,6 +91,7 @@ impl World<'_> {
                 self.regroup();
             }
             Fault::Firewall { .. } => {}
+            Fault::StaleDns { ttl } => self.cache_dns_answers(ttl),
             Fault::NewAddress { node } => {
                 self.nodes[node].moves = self.nodes[node].moves.wrapping_add(1);
                 self.after(ADDRESS_CHECK_PERIOD, Event::End { fault: fault_number });
@@ -161,6 +162,7 @@ impl World<'_> {
             Fault::NewAddress { node } => {
                 return self.give(node, Arrival::Moved(self.nodes[node].addr()));
             }
+            Fault::StaleDns { .. } => self.dns_stale_until = 0,
             Fault::Clock { node, .. } => return self.update_clock(node),
             Fault::Burst { node, topics, channels, .. } => {
                 return self.burst(node, topics, channels, false);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_gossip::catalogue::StoredNames;
 use grapevine_gossip::cluster::{Boot, Cluster};
 use grapevine_gossip::config::{Profile, Timings};
-use grapevine_gossip::identity::next_epoch;
+use grapevine_gossip::identity::{ClusterId, next_epoch};
 use grapevine_gossip::view::Rows;
 use grapevine_gossip::{NodeId, ProducerId};
 
@@ -83,6 +83,7 @@ impl World<'_> {
         }
         node.is_booting = false;
         let boot = self.boot(index);
+        let seed_names = self.seed_names(index);
         let node = &mut self.nodes[index];
         let time = node.clock.read(now);
         let epoch = node.epoch;
@@ -94,7 +95,12 @@ impl World<'_> {
         if let Some(broker) = self.plan.broker.as_ref().filter(|it| it.forget_after.is_some()) {
             cluster.set_forget_after(broker.forget_after_at(index));
         }
-        cluster.restore(node.disk.files().cluster, !node.inventory.items.is_empty());
+        cluster.set_seed_names(&seed_names);
+        cluster.restore_id(node.disk.files().cluster);
+        if node.is_in_other_cluster {
+            cluster.restore_id(ClusterId(node.id.0));
+            self.oracle.views.note_other_cluster(node.id);
+        }
         cluster.restore_members(time.at, &node.disk.files().peers);
         node.cluster = Some(cluster);
         self.read_keys(index);
@@ -110,14 +116,17 @@ impl World<'_> {
         self.record(Some(index), What::Persist { epoch });
         self.make_initial(index);
         self.describe_node(index);
-        self.start_broker(index)?;
+        if !self.nodes[index].is_in_other_cluster {
+            self.start_broker(index)?;
+        }
         self.take_outputs(index, Cause::Start)
     }
 
     fn boot(&self, index: usize) -> Boot {
         let node = &self.nodes[index];
         let rng = Domain::new(self.plan.seed, "core");
-        let name = if node.is_stranger { OTHER_CLUSTER } else { CLUSTER };
+        let has_other_name = node.is_stranger && !node.is_in_other_cluster;
+        let name = if has_other_name { OTHER_CLUSTER } else { CLUSTER };
         let is_wan = self.plan.wan_nodes.contains(&index);
         let profile = if is_wan { Profile::Wan } else { Profile::Lan };
         Boot {
@@ -268,6 +277,7 @@ fn timings(knobs: &Knobs, profile: Profile) -> Timings {
         reconnect_period: knobs.reconnect_period.unwrap_or(usual.reconnect_period),
         deletion_retention: knobs.deletions_kept.unwrap_or(usual.deletion_retention),
         detached_retention: knobs.detached_kept.unwrap_or(usual.detached_retention),
+        id_draw_after: knobs.id_draw_after.unwrap_or(usual.id_draw_after),
         ..usual
     }
 }

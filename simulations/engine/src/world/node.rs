@@ -174,7 +174,12 @@ pub(super) struct Node {
     pub(super) machine: u32,
     /// The node lost power, so its kernel does not answer either.
     pub(super) is_powered_off: bool,
+    /// The node does not belong to the simulated cluster.
     pub(super) is_stranger: bool,
+    /// It is a stranger whose cluster has the same name, but another id and other seeds.
+    pub(super) is_in_other_cluster: bool,
+    /// By seed: the answer that the machine had when the DNS answers became stale.
+    pub(super) cached_answers: Option<Vec<Option<SocketAddr>>>,
     /// What a fault does to the disk before the next start.
     pub(super) fate: Option<DiskFate>,
     pub(super) moves: u8,

@@ -25,7 +25,9 @@ impl World<'_> {
     }
 
     pub(super) fn remove_machine(&mut self, fault: usize) -> Result<(), Violation> {
-        let Fault::Replace { node, is_graceful, gap } = self.plan.faults[fault].fault else {
+        let Fault::Replace { node, is_graceful, gap, is_address_reused } =
+            self.plan.faults[fault].fault
+        else {
             return Ok(());
         };
         if is_graceful && self.nodes[node].cluster.is_some() {
@@ -36,11 +38,23 @@ impl World<'_> {
         self.note_removal(fault, node);
         self.destroy_machine(node);
         self.after(gap, Event::Add { fault: fault as u32 });
-        Ok(())
+        if is_address_reused { self.start_other_cluster(node) } else { Ok(()) }
+    }
+
+    /// Starts a node of another cluster at the address that this place has just had.
+    fn start_other_cluster(&mut self, index: usize) -> Result<(), Violation> {
+        let node = &mut self.nodes[index];
+        node.moves = node.moves.wrapping_sub(1);
+        (node.is_stranger, node.is_in_other_cluster) = (true, true);
+        self.start(index, u32::MAX)
     }
 
     pub(super) fn add_machine(&mut self, fault: usize) -> Result<(), Violation> {
         let Fault::Replace { node, .. } = self.plan.faults[fault].fault else { return Ok(()) };
+        if std::mem::take(&mut self.nodes[node].is_in_other_cluster) {
+            self.destroy_machine(node);
+            self.nodes[node].is_stranger = self.plan.strangers.contains(&node);
+        }
         self.nodes[node].is_being_replaced = false;
         // The healing may have ended the fault already.
         self.quiet_since = self.quiet_since.max(self.now);
@@ -53,6 +67,7 @@ impl World<'_> {
         self.crash(index, DiskFate::Destroyed, true);
         self.apply_disk_fate(index);
         self.nodes[index].machine += 1;
+        self.nodes[index].cached_answers = None;
         if let Some(b) = &mut self.brokers {
             b.hosts[index].machine += 1;
         }

@@ -48,9 +48,8 @@ impl Channel {
         debug_assert!(self.cursors.get(id).is_none() || id == LogId::OWN, "a log is attached once");
 
         // After a power failure a chapter may be shorter. The other replicas send the rest.
-        let end = cursor.end;
-        cursor.next = saved.next.max(log.start()).min(end);
-        cursor.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= end).collect();
+        cursor.next = saved.next.max(log.start()).min(cursor.end);
+        cursor.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= cursor.end).collect();
         // The journal knows of finished records that the replicas may not have heard of.
         let is_known_delayed =
             |it: &SavedMessage| it.deliver_at != 0 && it.position < saved.known_end;
@@ -59,7 +58,7 @@ impl Channel {
         passed.union(&finished);
         cursor.resume(&finished, &passed, positions);
         self.is_dirty |= cursor.next != saved.next;
-        self.has_grown |= saved.known_end != end;
+        self.has_grown |= saved.known_end != cursor.end;
 
         // `elsewhere` counts the deferred publishes that are finished. Without it, only the journal
         // knows how many of them the cursor is going to pass. But that count is too high if a full
@@ -88,18 +87,16 @@ impl Channel {
             }
             self.take_in(&message, now);
         }
-        cursor.deferred_ahead = pending_ahead;
+        // A cursor that was still looking ahead has saved no count of what it had found.
+        cursor.deferred_ahead = pending_ahead.max(saved.deferred_ahead);
         if counts_anew {
+            cursor.deferred_ahead = pending_ahead;
             count_finished_ahead(&mut cursor, deferred, saved.known_end, &unfinished);
-        } else {
-            // A cursor that was still looking ahead has saved no count of what it had found.
-            cursor.deferred_ahead = pending_ahead.max(saved.deferred_ahead);
         }
 
         let from = saved.known_end.max(cursor.deferred_from);
         let lacking = deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq);
         self.add_lacking_deferred(&mut cursor, lacking, &mut unfinished, now);
-
         let behind = Ranges::from_iter([(log.start().seq, cursor.next.seq)]);
         self.report_finished_in_journal(id, &behind.without(&unfinished).without(&finished));
         jobs.retain(|&seq, _| seq >= cursor.next.seq || unfinished.contains(seq));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use grapevine_replication::{Entry, Subject};
 use grapevine_storage::{SharedText, SmallFile};
 
+use super::Merged;
 use super::dropped::DroppedRecords;
 use crate::{Executor, Host};
 
@@ -64,6 +65,34 @@ impl<H: Host> Executor<'_, H> {
             drop(member_since);
             self.host().small_files().save(SmallFile::MemberSince, now.to_string(), true);
         }
+    }
+
+    /// Takes the number of times that this process has given up its cluster id for another one.
+    /// Call it before each comparison, and compare only with nodes that have the same id.
+    ///
+    /// The deletions of each group were not about the other one's queues. So this node drops its
+    /// own entries for them, and applies none from before now.
+    pub fn note_merges(self, merges: u64) {
+        let state = self.state().settings();
+        let _changing = state.changing.lock();
+        let mut merged = state.merged.lock();
+        if merged.is_some_and(|it| it.count >= merges) || merges == 0 {
+            return;
+        }
+        let now = self.wall_ms();
+        *merged = Some(Merged { count: merges, at: now });
+        drop(merged);
+
+        *state.member_since.lock() = Some(now);
+        self.host().small_files().save(SmallFile::MemberSince, now.to_string(), true);
+        let horizon = self.host().replicator().settings().horizon_for(now);
+        self.follow_horizon(horizon.unwrap_or(0));
+        self.write_settings();
+    }
+
+    /// When this process has last merged with another group, in Unix milliseconds.
+    pub fn merged_at(self) -> Option<u64> {
+        self.state().settings().merged.lock().map(|it| it.at)
     }
 
     /// Reads the settings, claims and expected nodes from before this start, except for the

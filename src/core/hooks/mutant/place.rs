@@ -161,6 +161,8 @@ impl Mutant {
             // A consumer must hold a message at the moment when it gets legs.
             Self::LegsTakeWholeReady => return at("broker", &["broker.timeout=0.5"]),
             Self::KeepsLateNodes => return at("broker", &["run.heal=220s", "broker.publish=3"]),
+            Self::KeepsSeedNamesToItself => &["run.variant=stale DNS", "knobs.id_draw_after=3s"],
+            Self::MergesWithAnyName => &["run.variant=second cluster", "knobs.id_draw_after=3s"],
             Self::NamesNodeForDeletedTopic => {
                 &["broker.consumer_poll=10s", "broker.cluster_requests=1.0"]
             }

@@ -35,7 +35,8 @@ impl Replicator {
             return most;
         }
         let counts = |node| self.liveness.is_member(node) || self.expects(node);
-        let expected = 1 + others.filter(|(node, _)| counts(*node)).take(most - 1).count();
+        let known = others.filter(|(node, _)| counts(*node)).take(most).count();
+        let expected = (1 + known + self.partners.others().count()).min(most);
         let least = usize::from(self.config.min_replicas).max(2);
         if expected >= least {
             return expected;

@@ -85,6 +85,9 @@ impl Replicator {
 
     /// How long a node has been away, as far as this process knows. `None`: it is here.
     pub(super) fn absence_of(&self, now: Moment, node: NodeId) -> Option<Duration> {
+        if self.has_parted_from(node) {
+            return None;
+        }
         if let Some(absence) = self.liveness.gone_for(now, node) {
             return Some(absence);
         }
@@ -105,7 +108,9 @@ impl Replicator {
             self.means_to_stay(*node)
                 && (self.liveness.is_member(*node) || !self.is_forgotten(now, *node))
         };
-        self.nodes.iter().map(|(node, _)| node).filter(|node| *node != self.me).filter(stays)
+        let known = self.nodes.iter().map(|(node, _)| node).filter(|node| *node != self.me);
+        let others = self.partners.others().filter(|it| it.accepts_replicas).map(|it| it.node);
+        known.filter(stays).chain(others.filter(|node| self.nodes.get(*node).is_none()))
     }
 
     /// Whether another node neither drains nor was removed, however long it has been away.
@@ -258,7 +263,8 @@ impl Replicator {
                 self.send_nodes(from, vec![(node, entry.clone())]);
             }
             // A node that runs has an entry already, from gossip or from its stream.
-            if self.nodes.has_dropped(node, &entry) {
+            let is_unneeded = node != from && self.partners.other(node).is_some();
+            if is_unneeded || self.nodes.has_dropped(node, &entry) {
                 continue;
             }
             let is_new = self.nodes.merge(node, entry.clone());

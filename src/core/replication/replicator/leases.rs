@@ -12,7 +12,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 
 use super::Replicator;
 use super::home::about;
-use crate::events::Output;
+use crate::events::{Leaving, Output};
 use crate::frame::{FrameError, Payload};
 
 /// Most leases in one frame. A longer one ends its stream.
@@ -48,6 +48,10 @@ impl Replicator {
         let leases = &Vec::from_iter(leases.iter().map(named));
         for node in Vec::from_iter(self.streams.keys().copied()) {
             self.send_leases(now, node, topic, channel, leases);
+        }
+        // A node that leaves moves its messages only to the partners that it has.
+        if self.leaving == Leaving::No {
+            self.partners.note_answer();
         }
         self.merge_leases(topic, channel, leases);
     }

@@ -76,6 +76,12 @@ impl Liveness {
         self.crashes.retain(|node| has_stream(*node) || self.gone.contains_key(node));
     }
 
+    /// Forgets a running node that has been a partner.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.gone.remove(&node);
+        self.silent_since.remove(&node);
+    }
+
     pub(super) fn stream_opened(&mut self, now: Moment, node: NodeId, epoch: u64) {
         self.gone.remove(&node);
         self.silent_since.remove(&node);

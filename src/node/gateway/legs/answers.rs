@@ -95,7 +95,8 @@ impl Legs {
             return;
         }
         if let Some(registry) = self.gateway.registry() {
-            return registry.executor().report_leases(&self.topic, &self.channel, &leases);
+            registry.executor().report_leases(&self.topic, &self.channel, &leases);
+            return registry.activate_replication();
         }
         // A standalone gateway cannot know which of its nodes is about to stop.
         self.reported_leases.retain(|_, lease| now < lease.held_until());

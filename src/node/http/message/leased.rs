@@ -68,6 +68,7 @@ async fn answer_lease(
     };
     lease.answer(answer, now);
     node.registry.executor().report_leases(topic, channel, &[lease]);
+    node.registry.activate_replication();
     Ok(())
 }
 

@@ -132,6 +132,7 @@ impl Host for Machine<'_> {
     }
 
     fn factor_changed(&self, topic: &TopicName) {
+        self.replicator().need_all_members();
         if let Some(topic) = self.topic(topic) {
             Executor::new(self).end_chapters(&topic);
         }

@@ -171,13 +171,10 @@ impl Views {
         nodes: &[NodeView<'_>],
         now: Moment,
     ) -> Result<(), Violation> {
-        let Some(healed_at) = self.healed_at else { return Ok(()) };
-        let from = healed_at.max(self.incarnations_changed_at).max(self.conditions.fast_at());
-        let age = now.since(from);
-        let links = if self.conditions.has_good_links() { 1 } else { 3 };
-        if self.lookups_agreed.is_some() || age <= self.limits.agreement * links {
+        let Some(age) = self.agreement_due_for(now).filter(|_| self.lookups_agreed.is_none())
+        else {
             return Ok(());
-        }
+        };
         // Only nodes that are wrong at this moment are blamed.
         let wrong = (0..nodes.len()).filter(|&at| self.table.is_judged(at));
         let wrong = wrong.filter(|&at| !self.table.is_right(at));
@@ -190,6 +187,13 @@ impl Views {
             }
         }
         Ok(())
+    }
+
+    /// The time that the nodes have had to agree after the healing, if that is more than enough.
+    pub(super) fn agreement_due_for(&self, now: Moment) -> Option<Duration> {
+        let from = self.healed_at?.max(self.incarnations_changed_at).max(self.conditions.fast_at());
+        let links = if self.conditions.has_good_links() { 1 } else { 3 };
+        Some(now.since(from)).filter(|age| *age > self.limits.agreement * links)
     }
 
     fn what_is_wrong(&self, at: usize, index: usize) -> Option<String> {

@@ -21,7 +21,10 @@ impl Views {
         now: Moment,
     ) -> Result<(), Violation> {
         match event {
-            ClusterEvent::MemberUp(id) => self.member_up(node, id, now),
+            ClusterEvent::MemberUp(id) => {
+                cluster.map_or(Ok(()), |it| self.check_same_cluster(node, it, id.node))?;
+                self.member_up(node, id, now)
+            }
             ClusterEvent::MemberDown(id) => self.member_down(node, id, cluster, now),
             ClusterEvent::MemberLeft(id) => {
                 self.member_left(node, *id, cluster, now);

@@ -44,6 +44,7 @@ impl Paths {
                 let blocked = BlockedLinks::of(partition, self.nodes);
                 self.count(begins, now, |from, to| blocked.contains(from, to));
             }
+            Fault::StaleDns { .. } => self.count(begins, now, |from, to| from != to),
             Fault::Link { from: senders, to: receivers, link } => {
                 if self.tolerance.breaks(link) {
                     self.count(begins, now, |from, to| {

@@ -46,7 +46,10 @@ impl World<'_> {
         if self.brokers.as_ref().is_none_or(|b| b.plan.forget_after.is_none()) {
             return Ok(());
         }
-        let running = Vec::from_iter((0..self.nodes.len()).filter(|it| self.nodes[*it].is_up()));
+        let running = Vec::from_iter(
+            (0..self.nodes.len())
+                .filter(|it| self.nodes[*it].is_up() && !self.nodes[*it].is_in_other_cluster),
+        );
         self.with_brokers(|world, b| {
             for &index in &running {
                 b.absences.note_running(world.nodes[index].id, world.now);
@@ -87,8 +90,14 @@ impl World<'_> {
         let Some(deleted_at) = b.requests.first_deletion_at() else { return };
         let config = Config { forget_after: b.plan.forget_after_at(index), ..Config::default() };
         let is_old = self.now > deleted_at + nanos(config.forget_after);
+        let cluster = self.nodes[index].cluster.as_ref();
+        let misses_member = b.hosts[index].has_few_partners()
+            && cluster.is_some_and(|it| it.membership().absences().awaited().next().is_some());
         self.on_machine(b, index, |machine| {
-            if !is_old || machine.replicator().misses_expected_node(machine.now().mono) {
+            if !is_old
+                || misses_member
+                || machine.replicator().misses_expected_node(machine.now().mono)
+            {
                 return;
             }
             if !machine.replicator().forgotten_nodes(machine.now().mono).is_empty() {
@@ -106,7 +115,8 @@ impl World<'_> {
         for &node in cluster.membership().active().keys() {
             b.absences.note_listed(viewer, node, self.now);
             let Some(index) = self.index_of_id(node) else { continue };
-            let has_stream = !b.is_replicated() || b.streams.is_open(viewer, index);
+            let needs_no_stream = !b.is_replicated() || b.hosts[viewer].has_few_partners();
+            let has_stream = needs_no_stream || b.streams.is_open(viewer, index);
             if self.nodes[index].is_up() && has_stream && self.network.connects(viewer, index) {
                 let sighting = Sighting {
                     index,
@@ -149,7 +159,7 @@ impl World<'_> {
         let heal = self.plan.heal_at.map_or(u64::MAX, nanos);
         let lasting = self.plan.faults.iter().filter(|timed| {
             nanos(timed.at) <= self.now
-                && matches!(timed.fault, Fault::Partition(_) | Fault::Pause { .. })
+                && (timed.fault.may_divide() || matches!(timed.fault, Fault::Pause { .. }))
         });
         let ends = lasting.map(|it| it.lasts.map_or(heal, |lasts| nanos(it.at + lasts).min(heal)));
         ends.fold(since, u64::max)
@@ -210,7 +220,9 @@ impl World<'_> {
         }
 
         let has_operator = b.workers.is_none() && (b.plan.procedures || b.plan.operations > 0.0);
-        let is_excused = b.absences.has_drained(node)
+        // Without replicas, only gossip knows all members.
+        let is_excused = b.most_replicas() == 1
+            || b.absences.has_drained(node)
             || has_operator && b.dead_ids.contains(&node)
             || has_successor && b.hosts[seen.index].machine == seen.machine
             || !has_successor && b.streams.is_open(viewer, seen.index);

@@ -77,8 +77,9 @@ impl World<'_> {
                 process: (identity.node, identity.epoch),
                 machine: identity.addr.ip(),
                 state,
-                lacks_stream: b.is_replicated()
-                    && other.is_some_and(|other| !b.streams.is_open(index, other)),
+                lacks_stream: other.is_some_and(|other| {
+                    self.wants_stream(b, index, other) && !b.streams.is_open(index, other)
+                }),
             }
         };
         let membership = cluster.membership();

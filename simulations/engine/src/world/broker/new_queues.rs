@@ -175,8 +175,8 @@ impl World<'_> {
         self.create_named_topics(b, index)
     }
 
-    /// Resumes the oldest request that has waited. The next one comes a moment later, because a real
-    /// clock does not stand still, and a node tells by it which messages a channel has missed.
+    /// Resumes the oldest request that has waited. The next one comes a moment later, because a
+    /// real clock does not stand still, and a node tells by it which messages a channel has missed.
     pub(super) fn resume_request(&mut self, b: &mut Brokers, index: usize) -> Result {
         let process = b.hosts[index].process.as_mut();
         let Some(waiting) = process.map(|it| &mut it.waiting_requests).filter(|it| !it.is_empty())

@@ -60,7 +60,7 @@ impl World<'_> {
         }
         if b.workers.is_some() {
             // A real node takes no request before it has the settings of the cluster.
-            if b.streams.of(index).is_empty() {
+            if b.contacts_of(index).is_empty() {
                 return Ok(());
             }
             return self.operate_on_jobs(b, LocalTopic { node: index, topic }, channel, draw);

@@ -233,7 +233,7 @@ impl World<'_> {
         let since = deleted_at.max(b.hosts[asked].up_since);
         let must_know = deleted_at > self.disturbed_until(0)
             && since + nanos(LEARNS_WITHIN) < self.now
-            && b.streams.of(asked).len() + 1 == self.nodes.len();
+            && b.contacts_of(asked).len() + 1 == self.nodes.len();
         if !must_know {
             return Ok(());
         }

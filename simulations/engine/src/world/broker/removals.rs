@@ -43,6 +43,7 @@ impl World<'_> {
         let is_usable = |other: &usize| {
             let host = &b.hosts[*other];
             self.nodes[*other].is_up()
+                && !self.nodes[*other].is_stranger
                 && self.network.connects(index, *other)
                 && !host.is_draining
                 && host.up_since + nanos(DRAIN_MIN) < began
@@ -51,7 +52,9 @@ impl World<'_> {
         let has_just_healed =
             (1..=self.now).contains(&healed_at) && began < healed_at + nanos(AFTERMATH);
         let others = (0..self.nodes.len()).filter(is_usable).count();
-        !has_just_healed && others >= b.most_replicas().max(b.factor())
+        // A node finds no other one that its seeds do not lead to.
+        let may_be_apart = self.has_fault(|fault| matches!(fault, Fault::StaleDns { .. }));
+        !has_just_healed && !may_be_apart && others >= b.most_replicas().max(b.factor())
     }
 
     /// Whether a stop has had enough time since it `began`, and no fault in its way.

@@ -118,12 +118,7 @@ impl World<'_> {
     }
 
     /// Creates a channel with `from=oldest`. Its consumers start once a node has accepted that.
-    pub(super) fn create_late_channel(
-        &mut self,
-        b: &mut Brokers,
-        topic: u32,
-        channel: u32,
-    ) -> Result {
+    pub(super) fn create_late(&mut self, b: &mut Brokers, topic: u32, channel: u32) -> Result {
         let draw = b.rng.draw(&[LATE_CHANNEL, u64::from(topic), u64::from(channel)]);
         let first = draw.pick(1, self.nodes.len());
         if let Some(node) = self.node_for_request(b, first, |it| it.has_topic(topic)) {

@@ -18,9 +18,29 @@ use crate::broker::policies::numbers_in;
 use crate::broker::process::{Machine, SimulatedTopic};
 use crate::broker::replication::places_in;
 use crate::broker::shared_log::SimulatedDisk;
-use crate::broker::{Brokers, LocalTopic, NameChange, names};
+use crate::broker::{Brokers, Host, LocalTopic, NameChange, names};
 use crate::oracle::violation;
 use crate::world::{World, nanos};
+
+impl Host {
+    /// Drops what was only in the memory of its last process.
+    fn forget_last_process(&mut self) {
+        self.leaving = Leaving::No;
+        self.is_draining = false;
+        self.stop = None;
+        self.is_drained = false;
+        self.stored_in_stop.clear();
+        self.io_batch.clear();
+        self.hanging_jobs.clear();
+        self.passed_saves.clear();
+        self.is_bookkeeping_due = false;
+        self.removals.clear();
+        self.answers.clear();
+        self.answers_received.clear();
+        self.publishers.clear();
+        self.members_in_reach.clear();
+    }
+}
 
 impl World<'_> {
     /// Runs `work` on the process of a node. `None`: there is none, or it has no replicas.
@@ -67,19 +87,7 @@ impl World<'_> {
         if ![node.id, Default::default()].contains(&last_id) && !b.dead_ids.contains(&last_id) {
             b.dead_ids.push(last_id);
         }
-        host.leaving = Leaving::No;
-        host.is_draining = false;
-        host.stop = None;
-        host.is_drained = false;
-        host.stored_in_stop.clear();
-        host.io_batch.clear();
-        host.hanging_jobs.clear();
-        host.passed_saves.clear();
-        host.is_bookkeeping_due = false;
-        host.removals.clear();
-        host.answers.clear();
-        host.answers_received.clear();
-        host.publishers.clear();
+        host.forget_last_process();
         for process in host.process.iter_mut() {
             process.start_replication(
                 node.id,
@@ -90,11 +98,17 @@ impl World<'_> {
         let has_roles = b.plan.may_have_homes()
             || b.rules.retention.is_some()
             || b.plan.replays.has_retention();
+        let has_few_partners = b.most_replicas().max(b.factor()) == 1 && !has_roles;
         let earlier = b.named.as_ref().and_then(|it| it.earlier_homes(index, node.id, self.now));
         let address = format!("n{index}-{}:4151", b.hosts[index].machine);
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
-            executor.load_settings(vec![address])?;
+            if has_few_partners {
+                machine.replicator().begin_with_few_partners();
+            }
+            if executor.load_settings(vec![address])? {
+                machine.replicator().need_all_members();
+            }
             if let Some(policies) = machine.small_files().read(SmallFile::Policies)? {
                 for (subject, entry) in Section::Policies.decode(&policies).into_iter().flatten() {
                     executor.restore_setting(&subject, &entry);

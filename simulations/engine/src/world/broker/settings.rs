@@ -5,6 +5,7 @@
 //! their messages. Some time after the healing the nodes are compared with the requests. Then
 //! everything is resumed, and all consumers start.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_executor::{EXCHANGE_PERIOD, Executor, Request, UPDATES_PERIOD};
@@ -15,7 +16,8 @@ use super::{BrokerEvent, Result};
 use crate::broker::requests::{QUIET_TOPIC, SKEW_NS_MAX, UNANSWERED_NS};
 use crate::broker::{Brokers, CLUSTER_REQUEST, LocalTopic, NameChange, names};
 use crate::oracle::violation;
-use crate::plan::{Fault, TimedFault};
+use crate::plan::TimedFault;
+use crate::rng::Domain;
 use crate::trace::What;
 use crate::world::{World, nanos, pause};
 
@@ -40,6 +42,9 @@ const REQUESTS: [(Request, bool); 11] = [
     (Request::Delete, false),
 ];
 
+/// As in `src/node/cluster_settings/share.rs`.
+const NOTIFIED_MAX: usize = 8;
+
 /// Share of the requests that set a replication factor, and of those that set policies.
 const OTHER_SHARE: f64 = 0.05;
 
@@ -51,6 +56,16 @@ const LOCAL_SHARE: f64 = 0.25;
 
 pub(super) fn queue(topic: u32, channel: Option<u32>) -> Queue {
     Queue::new(names::topic(topic), channel.map(names::channel))
+}
+
+/// The nodes among `others` that a node calls at once.
+fn notified(index: usize, mut others: Vec<usize>) -> Vec<usize> {
+    if others.len() > NOTIFIED_MAX {
+        // These are spread over the cluster, as the random choice of a real node is.
+        others.sort_by_key(|other| Domain::new(index as u64, "notified").draw(&[*other as u64]).0);
+        others.truncate(NOTIFIED_MAX);
+    }
+    others
 }
 
 impl Brokers {
@@ -112,6 +127,8 @@ impl World<'_> {
                 _ => self.make_request(b, at, channel, request)?,
             }
         }
+        // A real node does not wait for its next round either.
+        self.exchange_new_settings(b, index);
         self.settings_applied(b, index)
     }
 
@@ -157,19 +174,14 @@ impl World<'_> {
         self.run_replicator(b, index)
     }
 
-    /// Begins the exchanges that are due in a round of a node: with all members after a change, and
-    /// now and then with one.
+    /// Begins the exchanges that are due in a round of a node: with some members after a change,
+    /// and now and then with one.
     pub(super) fn exchange_settings_if_due(&mut self, b: &mut Brokers, index: usize, round: u32) {
-        let Some(process) = b.hosts[index].process.as_mut().filter(|_| b.plan.exchanges_settings())
-        else {
+        if !b.plan.exchanges_settings() {
             return;
-        };
+        }
         let rounds = (EXCHANGE_PERIOD.as_millis() / UPDATES_PERIOD.as_millis()) as u32;
-        if std::mem::take(&mut process.has_new_settings) {
-            for other in b.streams.of(index) {
-                self.exchange_settings(b, index, other);
-            }
-        } else if round.is_multiple_of(rounds) {
+        if !self.exchange_new_settings(b, index) && round.is_multiple_of(rounds) {
             let cluster = self.nodes[index].cluster.as_ref();
             let kept = cluster.map(|it| it.catalogue().names_of_absent_members());
             let kept = kept.unwrap_or_default();
@@ -180,9 +192,42 @@ impl World<'_> {
                     Executor::new(machine).forget_if_deleted(&queue);
                 }
             });
-            let others = b.streams.of(index);
+            let others = b.contacts_of(index);
             if let Some(&other) = others.get((round / rounds) as usize % others.len().max(1)) {
                 self.exchange_settings(b, index, other);
+            }
+        }
+    }
+
+    /// Begins exchanges with some members if a node's settings have changed, and returns whether.
+    fn exchange_new_settings(&mut self, b: &mut Brokers, index: usize) -> bool {
+        let process = b.hosts[index].process.as_mut();
+        let has_changed = process.is_some_and(|it| std::mem::take(&mut it.has_new_settings));
+        if has_changed {
+            for other in notified(index, b.contacts_of(index)) {
+                self.exchange_settings(b, index, other);
+            }
+        }
+        has_changed
+    }
+
+    /// Lets a node that opens no stream to new members exchange its settings with them.
+    pub(super) fn exchange_settings_with_arrivals(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        in_reach: &BTreeSet<(usize, u64)>,
+    ) {
+        let host = &mut b.hosts[index];
+        if !host.has_few_partners() {
+            return;
+        }
+        let known = std::mem::replace(&mut host.members_in_reach, in_reach.clone());
+        let arrivals = Vec::from_iter(in_reach.difference(&known).map(|(other, _)| *other));
+        for other in notified(index, arrivals) {
+            self.exchange_settings(b, index, other);
+            for at in [index, other] {
+                b.hosts[at].joined_id = Some(self.nodes[at].id);
             }
         }
     }
@@ -209,6 +254,9 @@ impl World<'_> {
         if !is_connected || !self.nodes[from].is_up() {
             return Ok(());
         }
+        if !self.greet(b, index, from) {
+            return Ok(());
+        }
         self.on_machine(b, index, |machine| Executor::new(machine).note_membership());
         b.requests.joined(index);
         let Some(theirs) = self.compare_tables(b, index, from) else { return Ok(()) };
@@ -219,6 +267,20 @@ impl World<'_> {
             b.replays.settings_sent(from, index, self.now);
         }
         if has_changed == Some(Ok(true)) { self.settings_applied(b, index) } else { Ok(()) }
+    }
+
+    /// Whether two nodes go on with an exchange after their first frames, which have their cluster
+    /// ids.
+    fn greet(&self, b: &mut Brokers, one: usize, other: usize) -> bool {
+        let clusters = [one, other].map(|at| self.nodes[at].cluster.as_ref());
+        let [Some(own), Some(theirs)] = clusters else { return false };
+        if own.id().is_drawn() && theirs.id().is_drawn() && own.id() != theirs.id() {
+            return false;
+        }
+        for (at, cluster) in [(one, own), (other, theirs)] {
+            self.on_machine(b, at, |it| Executor::new(it).note_merges(cluster.merges()));
+        }
+        true
     }
 
     /// Takes all steps of a comparison at once. Returns what `index` gets from `from`, unless their
@@ -326,7 +388,7 @@ impl World<'_> {
     fn has_partition_at(&self, at: u64) -> bool {
         self.plan.faults.iter().any(|timed: &TimedFault| {
             let end = timed.lasts.map_or(u64::MAX, |lasts| nanos(timed.at + lasts));
-            matches!(timed.fault, Fault::Partition(_)) && (nanos(timed.at)..end).contains(&at)
+            timed.fault.may_divide() && (nanos(timed.at)..end).contains(&at)
         })
     }
 
@@ -348,8 +410,7 @@ impl World<'_> {
     ) -> Result {
         let is_late = self.plan.heal_at.is_some_and(|heal| nanos(heal + AGREED_AFTER) <= self.now);
 
-        let has_partition =
-            self.plan.faults.iter().any(|it| matches!(it.fault, Fault::Partition(_)));
+        let has_partition = self.plan.faults.iter().any(|it| it.fault.may_divide());
         let is_missed = |at_node: usize, at: u64| {
             self.nodes[at_node].has_left
                 || self.may_have_missed(b, node, at)

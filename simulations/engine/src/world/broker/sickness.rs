@@ -35,7 +35,7 @@ impl BrokerEvent {
 
 impl World<'_> {
     /// Whether a fault that `is_meant` selects is in force.
-    fn has_fault(&self, is_meant: impl Fn(&Fault) -> bool) -> bool {
+    pub(super) fn has_fault(&self, is_meant: impl Fn(&Fault) -> bool) -> bool {
         self.plan
             .faults
             .iter()

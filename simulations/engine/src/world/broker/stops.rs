@@ -31,7 +31,9 @@ impl World<'_> {
             let stop =
                 Stop::begin(world.broker_now(index).mono, b.plan.drain_on_stop, host.is_drained);
             let stop_wait = b.plan.everything.as_ref().map(Everything::stop_wait);
-            host.stop = Some(stop.with_stop_wait(stop_wait.unwrap_or_default()));
+            let is_known = world.nodes[index].cluster.as_ref().is_some_and(|it| !it.is_unknown());
+            let stop = stop.in_cluster(is_known).with_stop_wait(stop_wait.unwrap_or_default());
+            host.stop = Some(stop);
             world.broker_later(Duration::ZERO, index, BrokerEvent::StopStep);
             if stop.drains() { world.set_draining(b, index, true) } else { Ok(()) }
         })?;
@@ -90,10 +92,12 @@ impl World<'_> {
                 Some(StopStep::EndDeliveries) => {
                     b.hosts[index].leaves_homes_since = world.now;
                     world.is_drained(b, index)?;
+                    world.open_streams_for_leases(b, index)?;
                     world.stop_gateway(b, index, stop.end_of_new_jobs());
                 }
                 Some(StopStep::ClosePorts) => {
                     world.check_homes_left(b, index)?;
+                    world.open_streams_for_leases(b, index)?;
                     b.hosts[index].leaving = Leaving::Stops;
                     world.register(index, |registrar| registrar.own.end_service());
                 }
@@ -114,6 +118,16 @@ impl World<'_> {
             Ok(())
         })?;
         if is_over { self.leave(index, self.nodes[index].has_left) } else { Ok(()) }
+    }
+
+    /// Connects a node with few partners to those that must keep the leases of its running jobs.
+    fn open_streams_for_leases(&mut self, b: &mut Brokers, index: usize) -> Result {
+        let has_jobs = self.on_machine(b, index, |it| Executor::new(it).may_have_running_jobs());
+        if has_jobs != Some(true) || !b.hosts[index].has_few_partners() {
+            return Ok(());
+        }
+        self.on_machine(b, index, |it| it.replicator().need_partners_for_leases());
+        self.update_members(b, index)
     }
 
     /// Whether a stop waits before its handover, because consumers of its gateway are at work.

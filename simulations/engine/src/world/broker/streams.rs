@@ -1,5 +1,6 @@
 //! The replication streams between brokers: they open, carry frames, stall and end.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_executor::{Executor, Host as _};
@@ -17,7 +18,22 @@ use crate::world::World;
 /// Longest time that a stream may make no progress, in ns; see `src/node/replication/streams.rs`.
 const STALL_NS_MAX: u64 = 10_000_000_000;
 
+impl Brokers {
+    /// The nodes with which a broker is in contact, on a stream or without one.
+    pub(super) fn contacts_of(&self, index: usize) -> Vec<usize> {
+        let host = &self.hosts[index];
+        match host.has_few_partners() {
+            true => host.members_in_reach.iter().map(|(other, _)| *other).collect(),
+            false => self.streams.of(index),
+        }
+    }
+}
+
 impl Host {
+    pub(super) fn has_few_partners(&self) -> bool {
+        self.process.as_ref().and_then(Process::replicator).is_some_and(|it| it.has_few_partners())
+    }
+
     /// Whether any outputs wait behind work on the disk.
     pub(super) fn waits_for_disk(&self) -> bool {
         !self.io_batch.is_empty() || !self.hanging_jobs.is_empty() || !self.passed_saves.is_empty()
@@ -42,7 +58,7 @@ impl World<'_> {
     pub(super) fn update_members(&mut self, b: &mut Brokers, index: usize) -> Result {
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(()) };
         let mut members = Vec::new();
-        let mut reached = Vec::new();
+        let mut reached = BTreeSet::new();
         let mut suspects = cluster.membership().states();
         suspects.retain(|it| it.liveness == Liveness::Suspect);
 
@@ -58,8 +74,8 @@ impl World<'_> {
             });
             let is_up = self.nodes[other].is_up() && b.hosts[other].process.is_some();
             let connects = self.network.connects(index, other) && self.takes_connections(other);
-            if is_up && connects && !b.streams.is_open(index, other) {
-                reached.push(other);
+            if is_up && connects {
+                reached.insert((other, identity.epoch));
             }
         }
         let crashed = cluster.crashed_members();
@@ -75,7 +91,11 @@ impl World<'_> {
         for node in crashed {
             self.tell_replicator(b, index, Input::Crashed(node));
         }
-        for other in reached {
+        self.exchange_settings_with_arrivals(b, index, &reached);
+        for (other, _) in reached {
+            if b.streams.is_open(index, other) || !self.wants_stream(b, index, other) {
+                continue;
+            }
             b.streams.open(index, other);
             self.exchange_settings(b, index, other);
             for (at, to) in [(index, other), (other, index)] {
@@ -97,6 +117,12 @@ impl World<'_> {
             self.on_machine(b, index, |it| it.replicator().note_connection(node, has_opened));
         }
         Ok(())
+    }
+
+    /// Whether a broker needs a stream to another one, if that one is its member.
+    pub(super) fn wants_stream(&self, b: &Brokers, index: usize, other: usize) -> bool {
+        let replicator = b.hosts[index].process.as_ref().and_then(Process::replicator);
+        replicator.is_some_and(|it| it.wants_stream(self.nodes[other].id))
     }
 
     /// The index of the node with this id. A node that lost its disk has a new id.

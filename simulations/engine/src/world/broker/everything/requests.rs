@@ -119,7 +119,7 @@ impl World<'_> {
         channel: Option<u32>,
     ) -> Result {
         let is_member =
-            |node: &usize| self.takes_requests(b, *node) && !b.streams.of(*node).is_empty();
+            |node: &usize| self.takes_requests(b, *node) && !b.contacts_of(*node).is_empty();
         let Some(node) = (0..self.nodes.len()).find(is_member) else {
             self.broker_after(Duration::from_secs(1), BrokerEvent::Resume { topic, channel });
             return Ok(());
@@ -138,12 +138,12 @@ impl World<'_> {
         name: &'static str,
     ) -> Result {
         self.record_broker(at.node, name, channel.map_or(u64::MAX, u64::from));
-        for other in b.streams.of(at.node) {
+        for other in b.contacts_of(at.node) {
             self.receive_settings(b, at.node, other)?;
         }
         self.make_request(b, at, channel, request)?;
         self.run_replicator(b, at.node)?;
-        for other in b.streams.of(at.node) {
+        for other in b.contacts_of(at.node) {
             self.receive_settings(b, other, at.node)?;
         }
         Ok(())
