@@ -234,6 +234,8 @@ impl World<'_> {
         b.hosts[index].old_chapters.clear();
         let away = Duration::from_nanos(self.now - b.hosts[index].down_since);
         let is_back = b.absences.ran_at(self.nodes[index].id).is_some();
+        // The process may end before the next sample.
+        b.absences.note_running(self.nodes[index].id, self.now);
         if !is_back || away < b.plan.forget_after_at(index) + TOLERANCE {
             return Ok(());
         }
@@ -290,7 +292,8 @@ impl World<'_> {
             let has_it = |other: usize| {
                 readable(&b.hosts[other].store).iter().any(|(_, found)| *found == number)
             };
-            if !is_cluster_of_one && !others().any(has_it) {
+            let is_finished = b.requests.was_emptied_at(index, number);
+            if !is_cluster_of_one && !is_finished && !others().any(has_it) {
                 return Err(violation("F4", "never-alone", index, format!("message={number}")));
             }
         }
