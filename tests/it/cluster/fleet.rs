@@ -42,6 +42,10 @@ fn a_merge_keeps_both_policies_and_no_deletion_reaches_the_other_side() {
     nodes[0].post_ok("/cluster/delete?topic=t", b"");
     set_policy(&nodes[0], "max_messages = 11");
     set_policy(&nodes[1], "channel = 'c'\nmax_attempts = 22");
+    // Clocks cannot tell a deletion just before the merge from one just after it.
+    for_a_while(Duration::from_secs(3), "the other side keeps its message", || {
+        nodes[1].channel_stats("t", "c")["depth"] == 1
+    });
     // The name needs no address, because the other seed leads to the node.
     let name = "fleet.invalid:4162".to_owned();
     for (index, other) in [(0, 1), (1, 0)] {
@@ -58,7 +62,9 @@ fn a_merge_keeps_both_policies_and_no_deletion_reaches_the_other_side() {
                 && policies.contains("max_attempts = 22")
         });
     }
-    assert_eq!(nodes[1].channel_stats("t", "c")["depth"], 1);
+    for_a_while(Duration::from_secs(2), "the message stays", || {
+        nodes[1].channel_stats("t", "c")["depth"] == 1
+    });
 }
 
 #[test]

@@ -151,6 +151,7 @@ impl World<'_> {
             Fault::Partition(_) | Fault::Link { .. } => self.update_network(),
             Fault::Pause { node } => {
                 self.nodes[node].pauses = self.nodes[node].pauses.saturating_sub(1);
+                self.nodes[node].resumed_at = self.now;
                 self.record_process(node, ProcessChange::Resumed);
                 self.regroup();
                 self.go_on(node)?;

@@ -189,6 +189,8 @@ pub(super) struct Node {
     pub(super) armed_at: u64,
     /// Number of active pauses.
     pub(super) pauses: u32,
+    /// When the last of them has ended, or 0. Nobody looks at the lists of a frozen node.
+    pub(super) resumed_at: u64,
     /// Time that each input takes, in ns.
     pub(super) slow: Option<u64>,
     pub(super) busy_until: u64,

@@ -13,6 +13,8 @@ use crate::network::Components;
 pub(super) struct Phantoms {
     /// For each owner that some node cannot reach: since when each node has listed it in vain.
     since: BTreeMap<usize, Vec<Option<Moment>>>,
+    /// By owner: whether it is gone, and no node lists it. A long run has thousands of these.
+    is_unlisted: Vec<bool>,
 }
 
 impl Phantoms {
@@ -25,7 +27,11 @@ impl Phantoms {
         findings: &mut Findings,
     ) {
         let nodes = table.viewers.len();
+        self.is_unlisted.resize(table.owners.len(), false);
         for (index, owner) in table.owners.iter().enumerate() {
+            if self.is_unlisted[index] && owner.standing == Standing::Gone {
+                continue;
+            }
             let is_reached = owner.standing == Standing::Member && components.all_reach(owner.node);
             if owner.node == NOBODY || is_reached && !self.since.contains_key(&index) {
                 continue;
@@ -36,6 +42,8 @@ impl Phantoms {
                     findings.add(finding);
                 }
             }
+            self.is_unlisted[index] = owner.standing == Standing::Gone
+                && (0..nodes).all(|node| !table.is_listed(node, index));
             if is_reached {
                 self.since.remove(&index);
             }
@@ -52,6 +60,7 @@ impl Phantoms {
         now: Moment,
     ) -> Option<Finding> {
         let since = &mut self.since.get_mut(&index)?[node];
+        self.is_unlisted[index] = false;
         let owner = &table.owners[index];
         let is_unreachable = match owner.standing {
             Standing::Member => !components.connects(node, owner.node),

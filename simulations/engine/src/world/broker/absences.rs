@@ -165,13 +165,6 @@ impl World<'_> {
         ends.fold(since, u64::max)
     }
 
-    /// When the last freeze of a node has ended, or 0. Nobody looks at its lists during a freeze.
-    fn last_resumed(&self, index: usize) -> u64 {
-        let freezes = self.plan.faults.iter().filter(|it| it.fault == Fault::Pause { node: index });
-        let ends = freezes.filter_map(|it| Some(nanos(it.at + it.lasts?)));
-        ends.filter(|end| *end <= self.now).max().unwrap_or(0)
-    }
-
     /// F2: a node waits for one that it has reached until that one's `forget_after` is over.
     fn waits_long_enough(&self, b: &Brokers, viewer: usize, awaited: &Awaited) -> Result {
         for (node, seen) in b.absences.seen_by(viewer) {
@@ -205,7 +198,7 @@ impl World<'_> {
         awaited: &Awaited,
     ) -> Option<&'static str> {
         // A node that starts or resumes, and stops at once, is listed only between two samples.
-        let resumed_at = self.last_resumed(viewer).max(self.last_resumed(seen.index));
+        let resumed_at = self.nodes[viewer].resumed_at.max(self.nodes[seen.index].resumed_at);
         let returned_at = resumed_at.max(b.hosts[seen.index].up_since);
         if self.now <= seen.listed_at.max(returned_at) + nanos(FOLLOWS_WITHIN) {
             return None;
