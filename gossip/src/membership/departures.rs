@@ -11,7 +11,7 @@ use crate::NodeId;
 /// detector has that member, which would otherwise count as down.
 pub const DEPARTURES_SHARED: usize = 1024;
 
-/// The lowest shared entry of a table, as epoch and node. `None`: the table has room for more.
+/// The lowest shared entry of a table, as epoch and node. `None`: the table is not full.
 ///
 /// Epochs are times, so the lowest ones are those of the nodes that have started longest ago.
 pub(super) fn lowest_shared(left: &BTreeMap<NodeId, u64>) -> Option<(u64, NodeId)> {

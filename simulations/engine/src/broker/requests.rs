@@ -56,8 +56,6 @@ struct Stored {
 #[derive(Debug, Default)]
 pub(crate) struct RequestLedger {
     made: Vec<Made>,
-    /// When a node has last taken note of a merge. Earlier deletions and emptyings end there.
-    merged_at: u64,
     messages: BTreeMap<u64, Stored>,
     /// When each node last created each topic.
     topics_created_at: BTreeMap<LocalTopic, u64>,
@@ -120,10 +118,6 @@ impl RequestLedger {
     pub(crate) fn is_for_cluster(&self, topic: u32, channel: u32) -> bool {
         self.at_gateways.contains(&(topic, channel))
             || self.last(topic, Some(channel), &[Request::Create]).is_some()
-    }
-
-    pub(crate) const fn merged(&mut self, now: u64) {
-        self.merged_at = now;
     }
 
     /// Whether a request at this node has emptied or deleted the whole topic of a message.
@@ -307,7 +301,6 @@ impl RequestLedger {
             };
             covers
                 && !is_missed(made.node, made.at)
-                && self.merged_at < made.at
                 && made.reaches(message.topic, Some(channel))
                 && message.at + SKEW_NS_MAX < made.at
         })

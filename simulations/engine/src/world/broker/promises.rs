@@ -17,7 +17,7 @@ use crate::broker::observer::Place;
 use crate::broker::promises::{Gap, PROMISED_AFTER};
 use crate::broker::{Brokers, LocalTopic, names};
 use crate::oracle::violation;
-use crate::plan::{DiskFate, Durability, Fault, TimedFault};
+use crate::plan::{DiskFate, Durability};
 use crate::world::{World, nanos};
 
 /// Time in which a node suspects some member, when it has lost touch. Only then its hold begins.
@@ -188,16 +188,11 @@ impl World<'_> {
     }
 
     fn is_excused(&self, b: &Brokers, gap: &Gap) -> bool {
-        let hid_nodes = |timed: &TimedFault| {
-            matches!(timed.fault, Fault::StaleDns { .. }) && nanos(timed.at) < gap.stored_at
-        };
         // The hold keeps no chapters.
         let was_cut = self.disturbed_until(0) > gap.subscribed_at || gap.was_apart;
         !b.observer.is_acknowledged(gap.number)
             || b.replica_ledger.may_be_lost(gap.number)
             || gap.may_be_in_chapter && was_cut
-            // A group that its seeds lead to no other one misses nobody, and so holds nothing.
-            || self.plan.faults.iter().any(hid_nodes)
             // The time of a channel's creation is compared with the times of messages.
             || b.hosts.iter().any(|host| host.has_jumps)
     }

@@ -278,15 +278,7 @@ impl World<'_> {
             return false;
         }
         for (at, cluster) in [(one, own), (other, theirs)] {
-            let is_new = self.on_machine(b, at, |machine| {
-                let executor = Executor::new(machine);
-                let before = executor.merged_at();
-                executor.note_merges(cluster.merges());
-                executor.merged_at() != before
-            });
-            if is_new == Some(true) {
-                b.requests.merged(self.now);
-            }
+            self.on_machine(b, at, |it| Executor::new(it).note_merges(cluster.merges()));
         }
         true
     }
