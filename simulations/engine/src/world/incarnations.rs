@@ -181,7 +181,11 @@ impl World<'_> {
         // A node stores its names as they change. Only what it has at its end matters here.
         let names = cluster.names_to_store(node.clock.read(self.now).at).text();
         if names != node.disk.files().names {
-            node.disk.finish(self.now, &Write::Names(names));
+            let write = Write::Names(names);
+            // It has also tried a failed write again by now.
+            if !node.disk.finish(self.now, &write) {
+                node.disk.finish(self.now, &write);
+            }
         }
         let packets = std::mem::take(&mut node.inbox).datagrams;
         node.recorded.remote_states.clear();
