@@ -194,15 +194,15 @@ impl Seeds {
             || self.seeds.len() == boot.seeds && self.seeds.values().all(is_only_own)
     }
 
-    /// Whether a seed has never answered. It may be beyond a partition, with a cluster of which
-    /// no member is known here.
+    /// Whether a seed has never answered. It may be beyond a partition or a wrong DNS answer, with
+    /// a cluster of which no member is known here.
     pub(super) fn has_silent(&self, boot: &Boot, active: &BTreeMap<NodeId, Identity>) -> bool {
         let is_unknown =
             |addr: &SocketAddr| self.destination(*addr, boot, active) == Destination::Unknown;
         self.seeds.values().any(|seed| {
             let has_answered =
                 seed.was_met || seed.failure.is_some_and(|it| it.trouble.is_refusal());
-            !has_answered && !seed.addrs.is_empty() && seed.addrs.iter().all(is_unknown)
+            !has_answered && seed.addrs.iter().all(is_unknown)
         })
     }
 
