@@ -502,7 +502,7 @@ impl Cluster {
                     self.catalogue.member_up(id.node, id.epoch);
                     // A partition may end before this node has taken the member for dead.
                     if id.renew > 0 {
-                        self.catalogue.note_renewal();
+                        self.catalogue.doubt_lookups();
                     }
                     self.event(ClusterEvent::MemberUp(id));
                 }

@@ -11,6 +11,7 @@
 //! | late, or with or just after the first state of its owner's process | missed |
 //! | before, or just after, lookups list it for the topic | missed |
 //! | just before or after a member returns, or any node was taken for dead | missed |
+//! | just before a member falls silent, or in the half minute after that | missed |
 //!
 //! In the first row the consumer has chosen its nodes, as the consumer of a shard does. The times
 //! that were judged are stored, so a restart brings neither such a channel nor one that was deleted
@@ -38,8 +39,9 @@ use crate::node_state::{Key, Name, NodeState, ProducerId, Value};
 /// partitions that end before any member counts as down.
 const LATE_AFTER_NS: i64 = 1_000_000_000;
 
-/// Two times of creation that are closer than this may be those of one consumer at two nodes.
-const SAME_SUBSCRIPTION_NS: i64 = 1_000_000_000;
+/// Two times of creation that are closer than this are those of one consumer at two nodes. The
+/// broker fills any longer gap, so that must be stored, or a restart would fill it again.
+const SAME_SUBSCRIPTION_NS: i64 = 200_000_000;
 
 /// How long a change of this node may take to reach a lookup, and a subscription to come back.
 const FOUND_AFTER: Duration = Duration::from_secs(3);
@@ -291,9 +293,14 @@ impl Catalogue {
         self.creations.service = Service::Ended;
     }
 
-    /// Notes that this node or a member is back after others have taken it for dead.
-    pub(crate) const fn note_renewal(&mut self) {
+    /// Notes that some member's lookup may leave this node out, although it lists others.
+    pub(crate) const fn doubt_lookups(&mut self) {
         self.creations.note_return();
+    }
+
+    /// Whether such a doubt could make a channel count as missed.
+    pub(crate) fn is_judging_channels(&self) -> bool {
+        !self.creations.arrivals.is_empty() || !self.creations.left_alone.is_empty()
     }
 
     /// Notes that this node has met its cluster, or is the first node of it.

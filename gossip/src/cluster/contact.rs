@@ -11,6 +11,9 @@ use crate::NodeId;
 use crate::node_state::{NodeState, ProducerId};
 use crate::producer::ProducerRecord;
 
+/// How long a member beyond a new partition may still list some nodes of this side, and not others.
+const MIXED_LOOKUPS_FOR: Duration = Duration::from_secs(30);
+
 impl Cluster {
     /// Runs after each input that has a wall time.
     pub(super) fn review_contact(&mut self, now: ClusterTime) {
@@ -19,8 +22,12 @@ impl Cluster {
         if self.join.is_synced() && !is_alone {
             self.catalogue.note_joined(now.at);
         }
-        if self.membership.renewed_at() == Some(now.at) {
-            self.catalogue.note_renewal();
+        let has_just_lost_member =
+            || self.silent_members(now.at).any(|it| it.silent_for < MIXED_LOOKUPS_FOR);
+        if self.membership.renewed_at() == Some(now.at)
+            || self.catalogue.is_judging_channels() && has_just_lost_member()
+        {
+            self.catalogue.doubt_lookups();
         }
         self.catalogue.review_arrivals(now);
         self.catalogue.review_former_topics(now.wall_ns);

@@ -95,6 +95,30 @@ fn start_described(net: &mut Net, node: u64, epoch: u64, at: u16) -> usize {
 }
 
 #[test]
+fn a_channel_is_missed_while_the_lookup_of_a_silent_member_may_be_out_of_date() {
+    for (silent_for, is_missed) in [(10 * SECOND, true), (60 * SECOND, false)] {
+        let mut net = Net::default();
+        for number in 1..=3 {
+            let index = start_described(&mut net, number.into(), 5, number);
+            let time = net.time();
+            net.nodes[index].cluster.local(time, |own| own.register_new_topic("t"));
+        }
+        net.run(10 * SECOND);
+        net.dark.insert(addr(3));
+        net.rejected.extend([1, 2].map(|to| (addr(3), addr(to))));
+        net.run(silent_for);
+
+        let time = net.time();
+        net.nodes[0].cluster.local(time, |own| {
+            own.expect_subscribed_channel("t", "c");
+            own.register_new_channel("t", "c", None);
+        });
+        net.run(SECOND);
+        assert_eq!(net.nodes[1].cluster.catalogue().has_missed_channels(), is_missed);
+    }
+}
+
+#[test]
 fn a_node_that_starts_in_a_partition_knows_that_members_are_silent_and_tells_those_that_join() {
     // The longer partition outlasts the list that was stored before it.
     for before_restart in [SECOND, 70 * SECOND] {

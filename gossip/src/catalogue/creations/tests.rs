@@ -126,7 +126,7 @@ fn a_channel_is_missed_whenever_a_consumer_may_not_have_found_the_node() {
     let causes: [fn(&mut Node); 6] = [
         |node| node.catalogue.member_down(OTHER, node.now.at),
         |node| node.catalogue.forget(OTHER),
-        |node| node.catalogue.note_renewal(),
+        |node| node.catalogue.doubt_lookups(),
         |node| node.registrar().end_service(),
         |node| node.registrar().delete("t", None),
         |node| {
@@ -152,7 +152,7 @@ fn a_channel_is_missed_if_contact_is_restored_just_after_it_has_come() {
         let mut node = Node::settled();
         node.hear_at_once("c");
         node.wait(seconds);
-        node.catalogue.note_renewal();
+        node.catalogue.doubt_lookups();
         node.catalogue.review_arrivals(node.now);
         assert_eq!(node.take_missed(), expected);
     }
