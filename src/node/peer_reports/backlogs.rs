@@ -32,10 +32,10 @@ const REMEMBERED_MAX: usize = 16;
 /// Time after which a number that has not changed is sent again, to members that may be new.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// After a member has come or gone, the number is sent this many times at this interval. A member
-/// that starts listens a little later than it joins.
-const REPEATS_AFTER_CHANGE: u32 = 5;
-const INTERVAL_AFTER_CHANGE: Duration = Duration::from_secs(1);
+/// New recipients get the number this many times at this interval. A member that starts listens a
+/// little later than it joins.
+const REPEATS_AFTER_CHANGE: u32 = 6;
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node that loads its topics says so at this interval, and the others keep that for a while.
 const LOADING_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,15 +68,15 @@ impl Frame {
 /// The backlog of this node, and those that other members have reported.
 #[derive(Debug, Default)]
 pub(crate) struct Backlogs {
-    own: watch::Sender<(Backlog, i64)>,
+    own: watch::Sender<Backlog>,
     reports: Mutex<BTreeMap<NodeId, (Moment, Backlog)>>,
     loading: Mutex<BTreeMap<NodeId, (Moment, Loading)>>,
 }
 
 impl Backlogs {
-    /// Notes this node's backlog. `members`: when a member last came or went.
-    pub(super) fn set_own(&self, backlog: Backlog, members: i64) {
-        self.own.send_if_modified(|own| std::mem::replace(own, (backlog, members)) != *own);
+    /// Notes this node's backlog.
+    pub(super) fn set_own(&self, backlog: Backlog) {
+        self.own.send_if_modified(|own| std::mem::replace(own, backlog) != backlog);
     }
 
     /// The backlogs that other members have reported.
@@ -119,35 +119,81 @@ impl Backlogs {
     }
 }
 
+/// Decides when a report is due. If each node sent one whenever any member came or went, a fleet
+/// would open thousands of connections to replace one machine.
+#[derive(Debug, Default)]
+struct Schedule {
+    /// The recipients' processes, each with its epoch.
+    recipients: Vec<(NodeId, u64)>,
+    repeats_left: u32,
+    sent: Option<(Moment, Backlog)>,
+}
+
+impl Schedule {
+    fn set_recipients(&mut self, recipients: Vec<(NodeId, u64)>) {
+        if recipients != self.recipients {
+            self.recipients = recipients;
+            self.repeats_left = REPEATS_AFTER_CHANGE;
+        }
+    }
+
+    /// Returns whether a report is due, and then counts it as sent.
+    fn take_due(&mut self, now: Moment, backlog: Backlog) -> bool {
+        let is_current = |(at, sent)| sent == backlog && now.since(at) < REPEAT_INTERVAL;
+        let is_due = self.repeats_left > 0 || !self.sent.is_some_and(is_current);
+        if is_due {
+            self.sent = Some((now, backlog));
+            self.repeats_left = self.repeats_left.saturating_sub(1);
+        }
+        is_due
+    }
+}
+
 /// Sends and receives reports, for ever.
 pub(crate) async fn run(reports: Arc<PeerReports>) {
     let mut streams = reports.registry.cluster().handle().take_streams(peer_stream::BACKLOG);
+    let accept = async {
+        while let Some(stream) = streams.recv().await {
+            task::spawn(listen(Arc::clone(&reports), stream));
+        }
+    };
+    tokio::join!(accept, send_reports(&reports));
+}
+
+async fn send_reports(reports: &Arc<PeerReports>) {
+    let gossip = reports.registry.cluster().handle();
     let mut own = reports.backlogs.own.subscribe();
     let mut calls = Tasks::default();
-    let mut moved_at = 0;
-    let mut repeats = 0_u32;
+    let mut schedule = Schedule::default();
+    let mut addresses = Vec::new();
+    let mut choose_at = Moment::default();
     loop {
-        let is_urgent = repeats > 0 || reports.stops.is_lost();
-        let interval = if is_urgent { INTERVAL_AFTER_CHANGE } else { REPEAT_INTERVAL };
         tokio::select! {
-            Some(stream) = streams.recv() => {
-                task::spawn(listen(Arc::clone(&reports), stream));
-                continue;
-            }
-            _ = tokio::time::timeout(interval, own.changed()) => {}
+            _ = own.changed() => {}
+            () = task::pause(INTERVAL) => {}
         }
+        let now = reports.registry.clock().moment();
+        if choose_at <= now {
+            choose_at = now + (gossip.watch_period(INTERVAL) - INTERVAL);
+            let chosen = recipients(gossip.members(), RECIPIENTS);
+            schedule.set_recipients(chosen.iter().map(|it| (it.node, it.epoch)).collect());
+            addresses = chosen.iter().map(|it| it.address).collect();
+        }
+        let backlog = *own.borrow_and_update();
+        // The answers bring a lost table of stops back.
+        if !schedule.take_due(now, backlog) && !reports.stops.is_lost() {
+            continue;
+        }
+
         // A call that still hangs would deliver an outdated backlog.
         calls.shutdown().await;
-        let (backlog, moved) = *own.borrow_and_update();
-        let is_new = std::mem::replace(&mut moved_at, moved) != moved;
-        repeats = if is_new { REPEATS_AFTER_CHANGE } else { repeats.saturating_sub(1) };
         let frame = Frame { backlog, ..Frame::default() }.encode();
-        for to in recipients(reports.registry.cluster().handle().members(), RECIPIENTS) {
-            let reports = Arc::clone(&reports);
+        for &to in &addresses {
+            let reports = Arc::clone(reports);
             let frame = frame.clone();
             calls.spawn(async move {
                 let gossip = reports.registry.cluster().handle();
-                match exchange::call(gossip, peer_stream::BACKLOG, to.address, |_| frame).await {
+                match exchange::call(gossip, peer_stream::BACKLOG, to, |_| frame).await {
                     Ok((_, answer)) => reports.stops.take_answer(&answer),
                     Err(error) => debug!(%error, "cannot send the backlog to another node"),
                 }
@@ -213,4 +259,23 @@ pub(super) fn recipients(mut members: Vec<Member>, count: usize) -> Vec<Member> 
     members.sort_by_cached_key(|it| (zone(it) == own_zone, it.node.0.wrapping_sub(me.0)));
     members.truncate(count);
     members
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_recipients_get_an_unchanged_number_before_its_time() {
+        let mut schedule = Schedule::default();
+        let mut reports_within = |seconds: std::ops::Range<u64>, recipient| {
+            schedule.set_recipients(vec![(NodeId(recipient), 1)]);
+            let moments = seconds.map(|second| Moment(0) + Duration::from_secs(second));
+            moments.filter(|now| schedule.take_due(*now, Backlog::default())).count()
+        };
+        assert_eq!(reports_within(0..10, 7), 6);
+        assert_eq!(reports_within(10..20, 7), 0);
+        assert_eq!(reports_within(20..30, 8), 6);
+        assert_eq!(reports_within(30..60, 8), 1);
+    }
 }

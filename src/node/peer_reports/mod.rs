@@ -43,8 +43,7 @@ impl PeerReports {
 
     /// Follows a round of checkpoints: takes the new backlog, and notes who is down or back.
     pub(crate) fn review(&self) {
-        let transitions = self.registry.cluster().handle().recent_transitions();
-        self.backlogs.set_own(self.registry.backlog(), transitions.first().map_or(0, |it| it.at));
+        self.backlogs.set_own(self.registry.backlog());
         self.log_replaced_members();
         if self.rounds_to_skip.try_update(Relaxed, Relaxed, |it| it.checked_sub(1)).is_err() {
             let period = self.registry.cluster().handle().watch_period(Duration::from_secs(1));
