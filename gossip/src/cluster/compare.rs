@@ -79,10 +79,16 @@ impl Cluster {
             .collect();
         let is_large = differing.len() >= BUCKETS_DIFFERING_MANY.max(buckets.len() / 2);
         let mut goes_by_stream = false;
-        if view != self.membership.view_hash() {
+        let has_same_view = view == self.membership.view_hash();
+        if has_same_view {
+            self.schedule.note_equal_view();
+        }
+        if !has_same_view {
             sometimes!("views_differ");
             self.schedule.extend_fast_sync(now);
-            goes_by_stream = self.views_differ(now, peer) && is_large;
+            if is_large || !self.schedule.awaits_news(now, self.membership.active().len()) {
+                goes_by_stream = self.views_differ(now, peer) && is_large;
+            }
         } else if differing.is_empty() {
             return self.digest_is_equal(now, peer);
         } else if is_large {

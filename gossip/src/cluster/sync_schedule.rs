@@ -30,6 +30,12 @@ const FAST_SYNC_PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
 /// allows one exchange for each probe.
 const STREAM_ONLY_PAUSE_PER_MEMBER: Duration = Duration::from_millis(4);
 
+/// In a larger cluster, views must differ for a while before two nodes compare them by stream. News
+/// that is still spreading would otherwise make each node send all members to another one.
+const PROMPT_SYNC_MEMBERS_MAX: usize = 100;
+const SYNC_DELAY_PER_MEMBER: Duration = Duration::from_millis(15);
+const SYNC_DELAY_MAX: Duration = Duration::from_secs(5);
+
 /// The times of the next comparisons.
 #[derive(Debug, Default)]
 pub(super) struct SyncSchedule {
@@ -42,7 +48,9 @@ pub(super) struct SyncSchedule {
     fast_until_max: Moment,
     /// When this node last began to compare everything by stream, because views differed.
     synced_at: Option<Moment>,
-    /// When it last began that because datagrams do not get through.
+    /// Since when each digest has shown another view, without a full sync.
+    differs_since: Option<Moment>,
+    /// When it last began a full sync because datagrams do not get through.
     synced_without_udp_at: Option<Moment>,
 }
 
@@ -97,12 +105,25 @@ impl SyncSchedule {
         now < self.fast_until
     }
 
+    /// Notes a digest with this node's view.
+    pub(super) fn note_equal_view(&mut self) {
+        self.differs_since = None;
+    }
+
+    /// Notes a digest with another view. Returns whether broadcasts may still end the difference.
+    pub(super) fn awaits_news(&mut self, now: Moment, members: usize) -> bool {
+        let delay = times(SYNC_DELAY_PER_MEMBER, members.saturating_sub(PROMPT_SYNC_MEMBERS_MAX));
+        let since = *self.differs_since.get_or_insert(now);
+        now.since(since) < delay.min(SYNC_DELAY_MAX) && !self.is_fast_sync(now)
+    }
+
     /// Notes a full sync because views differ. Returns false if it is too early for one.
     pub(super) fn try_sync(&mut self, now: Moment, members: usize, timings: &Timings) -> bool {
         let pause = self.sync_pause(now, members, timings);
         let is_due = self.synced_at.is_none_or(|at| now.since(at) >= pause);
         if is_due {
             self.synced_at = Some(now);
+            self.differs_since = None;
         }
         is_due
     }
@@ -141,4 +162,21 @@ impl SyncSchedule {
 
 fn times(time: Duration, members: usize) -> Duration {
     time.saturating_mul(u32::try_from(members).unwrap_or(u32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_cluster_compares_by_stream_only_if_views_keep_differing() {
+        let at = |second| Moment(0) + Duration::from_secs(second);
+        let mut schedule = SyncSchedule::new(at(0), at(0));
+        assert!(!schedule.awaits_news(at(10), 100));
+        schedule.note_equal_view();
+        assert!(schedule.awaits_news(at(20), 200));
+        schedule.note_equal_view();
+        assert!(schedule.awaits_news(at(22), 200));
+        assert!(!schedule.awaits_news(at(24), 200));
+    }
 }
