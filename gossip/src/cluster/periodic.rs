@@ -45,7 +45,7 @@ const PEERS_MAX: usize = 64;
 
 /// With each this many members, periodic looks at all of them become rarer, up to the factor below.
 const MEMBERS_PER_WATCH_STEP: usize = 40;
-const WATCH_STEPS_MAX: usize = 5;
+const WATCH_STEPS_MAX: usize = 10;
 
 /// Deadlines and state of periodic work.
 #[derive(Debug, Default)]

@@ -42,7 +42,7 @@ async fn run_checkpoints(registry: &Arc<Registry>, after_round: AfterRound) {
     let mut began = Instant::now();
     for number in 1..u64::MAX {
         // A round spreads its work over some time, which must not delay the next one.
-        tokio::time::sleep(ROUND - began.elapsed().min(ROUND_SPREAD)).await;
+        task::pause(ROUND - began.elapsed().min(ROUND_SPREAD)).await;
         began = Instant::now();
         let registry = Arc::clone(registry);
         let after_round = Arc::clone(&after_round);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use grapevine_executor::DISK_WATCH_PERIOD;
 use grapevine_net::task;
 
+use super::IDLE_PERIOD;
 use crate::registry::Registry;
 use crate::stalls;
 
@@ -17,14 +18,15 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     let replication = registry.replication();
     let timeout = replication.hang_timeout().min(HEALTHY_WAIT_MAX);
     loop {
-        task::pause(DISK_WATCH_PERIOD).await;
-        let waited = stalls::longest_wait(DISK_WATCH_PERIOD);
+        let period = if replication.is_active() { DISK_WATCH_PERIOD } else { IDLE_PERIOD };
+        task::pause(period).await;
+        let waited = stalls::longest_wait(period);
         registry.health().set_hanging(waited >= timeout);
         if registry.executor().note_disk_wait(waited) {
             replication.close_streams(registry.clock().moment());
         }
         if replication.lock().core.has_stepped_down() {
-            stalls::close_waiting_clients(DISK_WATCH_PERIOD);
+            stalls::close_waiting_clients(period);
         }
     }
 }

@@ -17,7 +17,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     let regularly = async {
         loop {
             review(&registry);
-            task::pause(PERIOD).await;
+            task::pause(registry.cluster().handle().watch_period(PERIOD)).await;
         }
     };
     // The first publishes wait for the cluster's answer, and should get the final bits.

@@ -13,6 +13,10 @@ use std::time::Duration;
 use grapevine_net::task;
 use tokio::time::MissedTickBehavior;
 
+/// The time between two checks that are more frequent only while a node has messages or replicas.
+/// Waking the process is most of what an idle node costs.
+pub(crate) const IDLE_PERIOD: Duration = Duration::from_secs(1);
+
 /// Runs `check`, which may wait for the disk, each second until it panics.
 pub(super) async fn each_second(mut check: impl FnMut() + Send + 'static) {
     let mut ticks = tokio::time::interval(Duration::from_secs(1));

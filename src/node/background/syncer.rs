@@ -14,6 +14,7 @@ use grapevine_protocol::TopicName;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::error;
 
+use super::IDLE_PERIOD;
 use crate::registry::Registry;
 
 /// The shortest turn, and the pause after a sync for `-sync-every`.
@@ -50,7 +51,17 @@ pub(crate) async fn run(registry: Arc<Registry>, sync_timeout: Duration) {
     let mut turns_done = 0;
     let mut replicas = BTreeSet::new();
     loop {
-        let _ = timeout_at(start + turns.length * (turns_done + 1), registry.sync_wanted()).await;
+        let is_idle = registry.active_topics().is_empty() && !registry.replication().is_active();
+        if is_idle && replicas.is_empty() && turns.length * turns.count > IDLE_PERIOD {
+            // A message that comes meanwhile misses no deadline, because its turn is made up for.
+            tokio::select! {
+                () = task::pause(IDLE_PERIOD) => {}
+                () = registry.sync_wanted() => {}
+            }
+        } else {
+            let next_turn = start + turns.length * (turns_done + 1);
+            let _ = timeout_at(next_turn, registry.sync_wanted()).await;
+        }
         let began = Instant::now();
         // After slow syncs several turns are due, and then they get more threads together.
         let due = turns_done..(began - start).div_duration_f64(turns.length) as u32;

@@ -13,6 +13,7 @@ use grapevine_net::task::{self, Tasks};
 use tracing::debug;
 
 use super::driver;
+use crate::background::IDLE_PERIOD;
 use crate::registry::Registry;
 
 /// A driver that has work, and does not get further in this time, is replaced.
@@ -31,11 +32,12 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     let mut busy_at_step = None;
     loop {
         let is_calm = busy_at_step.is_none() && driver::is_resting(&registry);
-        let is_urgent = replication.is_active() && !is_calm;
-        if is_urgent {
-            tokio::time::sleep(STEP_MAX).await;
-        } else {
+        if !replication.is_active() {
+            task::pause(IDLE_PERIOD).await;
+        } else if is_calm {
             task::pause(DISK_WATCH_PERIOD).await;
+        } else {
+            tokio::time::sleep(STEP_MAX).await;
         }
         while drivers.try_join_next().is_some() {}
         let state = &mut *replication.lock();
