@@ -126,9 +126,10 @@ impl Registrar<'_> {
     /// Registers a channel that this node's nsqd has just created. It lacks the messages from
     /// before the wall time `lacks_before`.
     pub fn register_new_channel(&mut self, topic: &str, channel: &str, lacks_before: Option<i64>) {
-        self.register(ProducerId::NSQD, topic, Some(channel));
+        // The registration would hide that the channel was left alone.
         let name = Key::new(ProducerId::NAMES, topic, channel);
         self.catalogue.note_created_channel(&name, lacks_before);
+        self.register(ProducerId::NSQD, topic, Some(channel));
     }
 
     /// Registers a topic that this node's nsqd has loaded from its disk, with all its channels.

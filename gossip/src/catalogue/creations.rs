@@ -11,12 +11,15 @@
 //! | late, or with or just after the first state of its owner's process | missed |
 //! | before, or just after, lookups list it for the topic | missed |
 //! | just before or after a member returns, or any node was taken for dead | missed |
-//! | just before a member falls silent, or in the half minute after that | missed |
+//! | just before a member counts as down, or in the half minute after that | missed |
 //!
 //! In the first row the consumer has chosen its nodes, as the consumer of a shard does. The times
 //! that were judged are stored, so a restart brings neither such a channel nor one that was deleted
 //! at this node. Any other channel that a topic lacks at the start is judged again, because a power
 //! failure may have taken it.
+//!
+//! A channel that was left alone is missed after all if it soon comes here too. Its consumer was
+//! only slow to arrive, as go-nsq is if it first dials a frozen node.
 //!
 //! A topic that this node has created before it met its cluster has missed all of its channels.
 
@@ -48,6 +51,10 @@ const FOUND_AFTER: Duration = Duration::from_secs(3);
 
 /// How long a subscription may follow a lookup that a new member has answered with itself alone.
 const NEWCOMER_FOR: Duration = Duration::from_secs(1);
+
+/// How long a consumer may take from its first node to another one. go-nsq waits a minute for a
+/// frozen node, and may then need its next poll.
+const ARRIVES_WITHIN_NS: i64 = 150 * 1_000_000_000;
 
 /// How long after its first contact this node may still get the channels of the cluster.
 const FIRST_CONTACT_TAKES: Duration = Duration::from_secs(10);
@@ -169,9 +176,13 @@ impl Creations {
         mutant!(IgnoresMissedChannels, return);
         for (name, (time, at)) in std::mem::take(&mut self.left_alone) {
             if now.since(at) < FOUND_AFTER {
-                self.missed.entry(name).and_modify(|it| *it = it.joined(time)).or_insert(time);
+                self.note_missed(name, time);
             }
         }
+    }
+
+    fn note_missed(&mut self, name: Key, time: TimeRange) {
+        self.missed.entry(name).and_modify(|it| *it = it.joined(time)).or_insert(time);
     }
 
     /// Whether each lookup has listed this node for one of its topics for long enough.
@@ -214,9 +225,24 @@ impl Catalogue {
 
     /// Notes the time before which a new channel of this node's nsqd lacks the messages.
     pub(crate) fn note_created_channel(&mut self, name: &Key, lacks_before: Option<i64>) {
-        if name.is_durable() {
-            self.creations.times.set_lacks_before(name, lacks_before);
+        if !name.is_durable() {
+            return;
         }
+        self.creations.times.set_lacks_before(name, lacks_before);
+        if let Some(created) = self.creations.times.left_alone_for(name)
+            && let Some(gap) = lacks_before.map(|end| end.saturating_sub(created.first()))
+            && (SAME_SUBSCRIPTION_NS + 1..ARRIVES_WITHIN_NS).contains(&gap)
+            && !mutant!(IgnoresMissedChannels)
+        {
+            // A crash before the gap is filled must find the channel again.
+            self.creations.times.forget_judged_of(name);
+            self.creations.note_missed(name.clone(), created);
+        }
+    }
+
+    /// Whether the consumer of a channel that was just left alone may still be on its way here.
+    pub(crate) fn may_get_channel(&self) -> bool {
+        self.creations.left_alone.keys().any(|name| !nsqd_has(&self.own, name))
     }
 
     /// The time of creation of a channel of this node, also from before its start.

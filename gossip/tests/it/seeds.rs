@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use grapevine_gossip::cluster::ClusterTime;
 use grapevine_gossip::cluster::{Boot, ClusterEvent, SeedFailure, SeedTrouble};
 use grapevine_gossip::envelope::{KEY_BYTES, Key, Keyring};
 use grapevine_gossip::identity::ClusterId;
@@ -108,7 +109,8 @@ fn a_channel_is_missed_while_the_lookup_of_a_silent_member_may_be_out_of_date() 
         net.rejected.extend([1, 2].map(|to| (addr(3), addr(to))));
         net.run(silent_for);
 
-        let time = net.time();
+        // The wall clocks of these nodes stand at 0, which is no time of creation.
+        let time = ClusterTime { wall_ns: 1, ..net.time() };
         net.nodes[0].cluster.local(time, |own| {
             own.expect_subscribed_channel("t", "c");
             own.register_new_channel("t", "c", None);

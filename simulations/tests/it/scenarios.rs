@@ -107,7 +107,8 @@ const SHORTER: &[(u32, &str, &str)] =
     &[(1, "fault.0.for", "20s"), (7, "fault.2.crash.restart", "15s"), (30, "run.heal", "25m")];
 
 /// Files and seeds that once broke a rule. They must pass.
-const ONCE_BROKEN: &[(u32, u64)] = &[(11, 0x81), (35, 0x6), (35, 0x2b), (35, 0x6e)];
+const ONCE_BROKEN: &[(u32, u64)] =
+    &[(11, 0x81), (35, 0x6), (35, 0x2b), (35, 0x6e), (52, 0x7), (52, 0x18)];
 
 /// Checks that a run had the events that its file describes.
 type Proof = fn(&Seen) -> bool;
@@ -215,6 +216,9 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     }),
     (51, "both sides publish", |s| {
         s.began("partition") == 1 && s.broker_metric("acknowledged") > 50
+    }),
+    (52, "a node freezes, and messages are published", |s| {
+        s.began("pause") > 0 && s.broker_metric("acknowledged") > 50
     }),
 ];
 

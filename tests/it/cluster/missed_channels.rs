@@ -1,7 +1,9 @@
 //! A subscribed channel comes to the nodes that its consumer could not find, with their messages.
 
+use std::time::Duration;
+
 use super::late_channels::channels;
-use crate::support::{Cluster, Nsqd, eventually};
+use crate::support::{Cluster, Nsqd, eventually, for_a_while};
 
 /// Each of the messages below fills a file.
 const SMALL_FILES: &str = "-max-bytes-per-file=4096";
@@ -41,6 +43,23 @@ fn a_node_that_was_down_gets_the_channel_also_if_its_origin_has_restarted_since(
 
     cluster.nodes[1].launch();
     eventually("it has caught up", || channels(&cluster.nodes[1]) == ["archive", "billing"]);
+}
+
+#[test]
+fn a_consumer_that_reaches_a_node_late_gets_its_messages_since_the_first_subscription() {
+    let cluster = Cluster::with(2, &[SMALL_FILES]);
+    let [first, late] = &cluster.nodes[..] else { unreachable!("there are two") };
+    for node in [first, late] {
+        node.create_channel("t", "archive");
+    }
+    // A node that lookups have only just begun to list takes each channel by itself.
+    for_a_while(Duration::from_secs(4), "both are listed", || channels(late) == ["archive"]);
+    let _at_first = first.consumer("t", "billing", 0);
+    for_a_while(Duration::from_secs(1), "the consumer hangs", || !channels(late).is_empty());
+
+    publish_and_archive(late, 20);
+    let _at_late = late.consumer("t", "billing", 0);
+    late.wait_for_stat("t", "billing", "depth", 20);
 }
 
 #[test]

@@ -201,7 +201,7 @@ fn a_late_time_between_those_of_a_shard_is_missed_also_after_a_subscription() {
     let mut node = Node::settled();
     let first = node.hear_at_once("c");
     node.hear_of("c", Some(first + SECOND / 2));
-    node.wait(5);
+    node.wait(600);
     node.subscribe("c");
     assert_eq!(node.take_missed(), NONE);
 
@@ -301,6 +301,19 @@ fn an_earlier_subscription_beyond_a_partition_is_missed_although_the_node_has_th
     node.load(&["c"]);
     node.hear_of("c", Some(earlier - 5 * SECOND));
     assert_eq!(node.catalogue.missed_channels()[0].lacks_before(), Some(earlier));
+}
+
+#[test]
+fn a_channel_is_missed_after_all_if_its_consumer_arrives_late() {
+    for (seconds, expected) in [(0, &NONE[..]), (15, &["c"]), (600, &NONE)] {
+        let mut node = Node::settled();
+        node.hear_at_once("c");
+        assert!(node.catalogue.may_get_channel());
+        node.wait(seconds);
+        node.subscribe("c");
+        assert_eq!(node.take_missed(), expected, "after {seconds} s");
+        assert!(!node.catalogue.may_get_channel());
+    }
 }
 
 #[test]

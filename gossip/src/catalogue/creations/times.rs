@@ -143,6 +143,16 @@ impl CreationTimes {
         }
     }
 
+    /// The times for which this node has left a channel alone, if it has.
+    pub(super) fn left_alone_for(&self, name: &Key) -> Option<TimeRange> {
+        self.channels.get(name).filter(|known| known.is_left_alone)?.judged
+    }
+
+    /// Makes the times of one channel new again.
+    pub(super) fn forget_judged_of(&mut self, name: &Key) {
+        self.change(name, |known| known.judged = None);
+    }
+
     pub(super) fn set_left_alone(&mut self, name: &Key, is_left_alone: bool) {
         if self.channels.get(name).is_some_and(|known| known.is_left_alone != is_left_alone) {
             self.change(name, |known| known.is_left_alone = is_left_alone);

@@ -141,7 +141,10 @@ impl World<'_> {
                 return true;
             }
             gap.removed_at = Some(self.now);
-            can_hold && self.now > gap.subscribed_at + nanos(SUSPECTS_WITHIN)
+            let has_heard = |it| channels_held(it, gap.at.topic).contains(&gap.channel);
+            let must_hold = self.now > gap.subscribed_at + nanos(SUSPECTS_WITHIN)
+                || self.nodes[node].cluster.as_ref().is_some_and(has_heard);
+            can_hold && must_hold
         });
     }
 

@@ -196,12 +196,26 @@ impl World<'_> {
         let runs = stock.as_ref().is_some_and(|it| !it.is_down) && b.has_consumers(topic, channel);
         if !runs || !has_address || !host.listens() {
             self.give_up_on_node(b, consumer, node);
-        } else if self.nodes[node].is_up() {
+        } else if self.nodes[node].is_up() && !self.hangs_before(b, consumer, node) {
             self.subscribe(b, consumer, node)?;
         } else {
             self.connect_after(FROZEN_CHECK_PERIOD, consumer, node);
         }
         Ok(())
+    }
+
+    /// Whether a new service has yet to dial a node. go-nsq dials one listed node after another, so
+    /// a frozen one holds up the rest.
+    fn hangs_before(&self, b: &Brokers, consumer: u32, node: usize) -> bool {
+        let Consumer { links, stock, .. } = &b.clients.consumers[consumer as usize];
+        let dials_in_turn =
+            |it: &StockClient| it.ready.library() == Library::GoNsq && it.addresses.is_none();
+        let hangs = |(other, link): (&usize, &Link)| {
+            matches!(link, Link::Trying(_)) && self.nodes[*other].is_paused()
+        };
+        b.plan.has_services()
+            && stock.as_ref().is_some_and(dials_in_turn)
+            && links.range(..node).any(hangs)
     }
 
     /// Ends an attempt to connect. Only a poll brings the node back, unless its address is fixed.
