@@ -42,6 +42,7 @@ impl Cluster {
             return Some(Duration::ZERO);
         }
         let may_be_apart = !self.catalogue.has_joined()
+            || self.seeds.has_new_name(now)
             || self.seeds.has_silent(&self.boot, self.membership.active());
         let apart = may_be_apart.then(|| now.since(self.catch_up.started()));
         self.silent_members(now).map(|it| it.silent_for).chain(apart).min()

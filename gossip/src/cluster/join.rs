@@ -97,7 +97,7 @@ impl Cluster {
         if seed >= self.boot.seeds || !self.join.is_resolving() {
             return;
         }
-        self.seeds.resolved(seed, &addrs);
+        self.seeds.resolved(now, seed, &addrs);
         if self.join.resolved(addrs) {
             self.try_seeds(now);
         }

@@ -5,6 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
 
 use super::Boot;
 use crate::NodeId;
@@ -13,6 +16,10 @@ use crate::identity::Identity;
 /// Calls in a row that must lead back to this node before it takes itself for the first one. Behind
 /// a load balancer with one other node, that happens by chance in one start of 256.
 const OWN_ANSWERS_MIN: u32 = 8;
+
+/// How long older nodes may need to find this one through a name that has just got an address. They
+/// may have its last answer in a cache, and the name may now lead only to new nodes.
+const NEW_NAME_FOR: Duration = Duration::from_secs(120);
 
 /// Why this node cannot join through a seed.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -71,6 +78,8 @@ struct Seed {
     failure: Option<SeedFailure>,
     /// Whether it was a member once. From then on the list of members tells its state.
     was_met: bool,
+    /// When its name last had no address, before it was met.
+    unresolved_at: Option<Moment>,
 }
 
 impl Seed {
@@ -106,13 +115,16 @@ pub(super) enum Destination {
 }
 
 impl Seeds {
-    pub(super) fn resolved(&mut self, index: usize, addrs: &[SocketAddr]) {
+    pub(super) fn resolved(&mut self, now: Moment, index: usize, addrs: &[SocketAddr]) {
         let seed = self.seeds.entry(index).or_default();
         seed.addrs = addrs.to_vec();
         seed.failure.take_if(|it| it.trouble == SeedTrouble::Unresolved);
         if addrs.is_empty() {
             let trouble = SeedTrouble::Unresolved;
             seed.failure = Some(SeedFailure { seed: index, addr: None, trouble });
+            if !seed.was_met {
+                seed.unresolved_at = Some(now);
+            }
         }
         self.answers.retain(|addr, _| self.seeds.values().any(|seed| seed.addrs.contains(addr)));
     }
@@ -206,6 +218,12 @@ impl Seeds {
         })
     }
 
+    /// Whether the name of a seed has only just got its first address.
+    pub(super) fn has_new_name(&self, now: Moment) -> bool {
+        let mut times = self.seeds.values().filter_map(|seed| seed.unresolved_at);
+        times.any(|at| now.since(at) < NEW_NAME_FOR)
+    }
+
     /// Seeds that refuse this node or were never met.
     pub(super) fn troubles(
         &self,
@@ -233,10 +251,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_name_is_new_for_a_while_after_its_first_address() {
+        let addr = SocketAddr::from(([10, 0, 0, 1], 4162));
+        let mut seeds = Seeds::default();
+        seeds.resolved(Moment(0), 0, &[]);
+        seeds.resolved(Moment(1), 0, &[addr]);
+        seeds.met(addr);
+        assert!(seeds.has_new_name(Moment(2)));
+
+        let later = Moment(0) + NEW_NAME_FOR;
+        seeds.resolved(later, 0, &[]);
+        assert!(!seeds.has_new_name(later));
+    }
+
+    #[test]
     fn a_seed_that_was_a_member_is_reported_only_if_it_gives_a_reason() {
         let is_reported = |was_met, trouble| {
             let failure = Some(SeedFailure { seed: 0, addr: None, trouble });
-            Seed { addrs: Vec::new(), failure, was_met }.failure_to_report().is_some()
+            Seed { failure, was_met, ..Seed::default() }.failure_to_report().is_some()
         };
         assert!(is_reported(false, SeedTrouble::Closes) && !is_reported(true, SeedTrouble::Closes));
         assert!(is_reported(true, SeedTrouble::OtherKey));
