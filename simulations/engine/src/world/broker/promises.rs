@@ -125,19 +125,13 @@ impl World<'_> {
         }
         let host = &b.hosts[node];
         let on_disk = BTreeSet::from_iter(stored(&host.store));
-        let is_in_memory = b.durability_at(node) == Durability::Memory;
-        let can_hold = !is_in_memory && !host.store.is_full();
-        // A node that was new at the publish can show only later that its group is apart.
-        let began_at = host.up_since;
-        let is_apart = self.is_apart(b, node);
+        let can_hold = b.durability_at(node) != Durability::Memory && !host.store.is_full();
         b.promises.review_gaps(|gap| {
             if !is_open(gap) {
                 return true;
             }
-            gap.was_apart |= is_apart && gap.stored_at <= began_at + nanos(LEARNS_WITHIN);
             gap.may_be_in_chapter |= host.leaving != Leaving::No;
-            // Such a log holds no finished message, not even one that has overflowed to the disk.
-            if on_disk.contains(&gap.number) && !is_in_memory {
+            if on_disk.contains(&gap.number) {
                 return true;
             }
             gap.removed_at = Some(self.now);
