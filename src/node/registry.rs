@@ -80,6 +80,7 @@ pub struct Registry {
     /// Clients line up here for those locks, so that only the first one takes a thread.
     creation_queues: [tokio::sync::Mutex<()>; CREATION_LOCKS],
     numbers: AtomicU64,
+    has_ended_publishes: AtomicBool,
     is_exiting: AtomicBool,
     is_draining: AtomicBool,
     data_path: DataPath,
@@ -127,6 +128,7 @@ impl Registry {
             active: ActiveTopics::default(),
             syncs: Arc::new(Syncs::new()),
             numbers: AtomicU64::new(1),
+            has_ended_publishes: AtomicBool::new(false),
             is_exiting: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
             reserve: Reserve::open(data_path.dir()),
@@ -442,6 +444,15 @@ impl Registry {
 
     pub(crate) fn remove_client(&self, id: ConsumerId) {
         self.clients.remove(&id);
+    }
+
+    /// Refuses the publishes of clients from now on, because the node stops.
+    pub(crate) fn end_publishes(&self) {
+        self.has_ended_publishes.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_ended_publishes(&self) -> bool {
+        self.has_ended_publishes.load(Ordering::Relaxed)
     }
 
     /// Refuses new topics, publishes and subscriptions, and closes every client.

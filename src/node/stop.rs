@@ -64,6 +64,11 @@ pub(super) async fn wait(node: &Node, stopping: &mut Stopping) -> (Stop, Announc
         node.gateway.stop(tokio::time::Instant::now());
     }
     info!(reason = signal.unwrap_or("drained"), "stopping");
+    // Deliveries end next, so a new message would wait for the restart. But workers that may
+    // finish their jobs must also be able to publish the results.
+    if node.options.stop_wait.is_zero() {
+        registry.end_publishes();
+    }
     announcer.closing().await;
     (stop, announcer)
 }

@@ -98,7 +98,8 @@ impl<'a> Publisher<'a> {
         let now = self.topic.now();
         let mut handle = self.replication_handle(destination, now);
         let stored = self.topic.with_at(now, |core, now, wakes| {
-            if registry.is_draining() || registry.lacks_space() || !core.may_merge_batches() {
+            let is_leaving = registry.is_draining() || registry.has_ended_publishes();
+            if is_leaving || registry.lacks_space() || !core.may_merge_batches() {
                 return None;
             }
             self.append(core, handle.as_mut(), merged, now, wakes).ok()
@@ -134,6 +135,9 @@ impl<'a> Publisher<'a> {
         // accepted earlier may fill it.
         if registry.is_draining() && source == Source::Publisher {
             return Err(StoreError::Draining);
+        }
+        if registry.has_ended_publishes() && source == Source::Publisher {
+            return Err(PublishError::Exiting.into());
         }
         // Messages from another topic free as much space there.
         let is_over = source != Source::Topic && registry.disk_space().is_over();

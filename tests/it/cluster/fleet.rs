@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::{Cluster, Nsqd, assert_says, eventually, for_a_while, set_policy};
+use crate::support::{Cluster, Nsqd, assert_says, command, eventually, for_a_while, set_policy};
 
 const IDS: [&str; 2] = ["00000000000000aa", "00000000000000bb"];
 
@@ -82,6 +82,24 @@ fn a_stop_waits_for_a_node_that_starts_later() {
     eventually("the node exits", || !node.is_running());
     assert_eq!(node.wait().code(), Some(0), "{}", node.log());
     later.wait_for_stat("t", "c", "depth", 3);
+}
+
+#[test]
+fn a_node_that_waits_for_a_running_job_at_its_stop_takes_no_message_that_it_would_not_deliver() {
+    let mut cluster = Cluster::of(2);
+    let node = &mut cluster.nodes[0];
+    let mut consumer = node.consumer("t", "c", 10);
+    let mut publisher = node.client();
+    publisher.publish("t", b"runs");
+    consumer.message();
+
+    node.signal(Signal::TERM);
+    eventually("the ports are closed", || std::net::TcpStream::connect(node.tcp()).is_err());
+    // The node may have closed the connection already.
+    _ = publisher.try_send(&command("PUB t", Some(b"late")));
+    node.wait();
+    node.launch();
+    assert_eq!(node.channel_stats("t", "c")["depth"], 1);
 }
 
 #[test]
