@@ -243,9 +243,17 @@ impl<H: Host> Executor<'_, H> {
         }
         learned.sort_by_key(|it| it.entry.at());
         let new_channels = creations::channels_by_topic(learned.iter().map(|it| &it.subject));
-        for it @ Learned { subject, entry, .. } in &learned {
+        for it @ Learned { subject, entry, ends_pause } in &learned {
             if !self.concerns_me(it) {
                 self.keep_queues(subject);
+                continue;
+            }
+            // A later deletion hides this entry, and may not be meant for this node.
+            if let Subject::Queue(queue, Aspect::Pause) = subject
+                && *ends_pause
+                && *entry.value() == Value::Resumed
+            {
+                self.follow_pause_or(queue, Some(false));
                 continue;
             }
             if let Subject::Queue(queue, Aspect::Creation) = subject {

@@ -138,11 +138,17 @@ impl<H: Host> Executor<'_, H> {
 
     /// The same for one queue, if this node has it.
     pub(super) fn follow_pause(self, queue: &Queue) {
+        self.follow_pause_or(queue, None);
+    }
+
+    /// The same, with the state that the queue gets if the table says nothing.
+    pub(super) fn follow_pause_or(self, queue: &Queue, otherwise: Option<bool>) {
         // A topic that is being created may have read the table before the change.
         let Some(topic) = self.host().topic_after_creation(queue.topic()) else { return };
         let scope = self.scope_of(queue.topic());
         let applied = self.change(&topic, |core, _, wakes| {
-            self.decide_pause(queue, scope).filter(|it| self.switch(core, queue, *it, wakes))
+            let is_paused = self.decide_pause(queue, scope).or(otherwise);
+            is_paused.filter(|it| self.switch(core, queue, *it, wakes))
         });
         if let Some(is_paused) = applied {
             let channel = queue.channel().map(ChannelName::as_str);
