@@ -20,21 +20,22 @@ use crate::producer::ProducerRecord;
 /// How often a node asks for the members that are down, since a datagram may be dropped.
 const REQUESTS_FOR_DOWN: u32 = 3;
 
+/// How often it asks for the time of a member that is down. If that has died young in a large
+/// cluster, few know the answer, and their number doubles with each round.
+const REQUESTS_FOR_TIME: u32 = 16;
+
+/// Most requests for the times of members in one round.
+const REQUESTS_PER_ROUND_MAX: usize = 16;
+
 /// Most members that are down in one answer. They take 35 datagrams.
 const DOWN_MEMBERS_MAX: usize = 512;
 
-/// How often this node will still ask for the members that are down.
-#[derive(Debug)]
+/// How often this node has asked for the members that are down, since it last had a reason.
+#[derive(Debug, Default)]
 pub(super) struct RequestsForDown {
-    left: u32,
+    made: u32,
     /// How many members were down without a known `forget_after` at the last check.
     unknown: usize,
-}
-
-impl Default for RequestsForDown {
-    fn default() -> Self {
-        Self { left: REQUESTS_FOR_DOWN, unknown: 0 }
-    }
 }
 
 impl RequestsForDown {
@@ -42,7 +43,7 @@ impl RequestsForDown {
     /// reach a node long after its join, although it has never had that member.
     fn note_unknown(&mut self, unknown: usize) {
         if unknown > std::mem::replace(&mut self.unknown, unknown) {
-            self.left = REQUESTS_FOR_DOWN;
+            self.made = 0;
         }
     }
 }
@@ -72,7 +73,7 @@ impl Cluster {
     /// Notes that a member is down. If it died before it could answer, others may know its time.
     pub(super) fn ask_about_down_member(&mut self, member: &Identity) {
         if !self.membership.absences().has_announced(member) {
-            self.requests_for_down.left = REQUESTS_FOR_DOWN;
+            self.requests_for_down.made = 0;
         }
     }
 
@@ -101,22 +102,19 @@ impl Cluster {
         let active = self.membership.active().values();
         let missing = active.filter(|it| !absences.has_announced(it));
         let missing = Vec::from_iter(missing.filter(|it| self.takes_announcements(it)).copied());
-        let unknown = absences.awaited().filter(|it| !absences.has_announced(it)).count();
-        self.requests_for_down.note_unknown(unknown);
-        let with_down = self.requests_for_down.left > 0;
+        let unknown = Vec::from_iter(absences.awaited().filter(|it| !absences.has_announced(it)));
+        self.requests_for_down.note_unknown(unknown.len());
+        let mut with_down = self.requests_for_down.made < REQUESTS_FOR_DOWN;
+        // The other members may not have noticed these deaths yet.
+        let down = unknown.iter().filter(|_| self.requests_for_down.made < REQUESTS_FOR_TIME);
+        let members = Vec::from_iter(down.chain(&missing).map(|it| it.node));
         let pretends_older = self.producers.wire < ANNOUNCEMENTS_VERSION;
-        if missing.is_empty() && !with_down || pretends_older {
+        if members.is_empty() && !with_down || pretends_older {
             return;
         }
 
         // A new member is the only one that knows its time. But it may be out of this node's reach,
         // and only earlier members know who is down. So another member is asked as well.
-        let all = self.membership.active().values().filter(|it| self.takes_announcements(it));
-        let all = Vec::from_iter(all.copied());
-        let mut members = Vec::from_iter(missing.iter().map(|it| it.node).take(ASKED_MEMBERS_MAX));
-        // The other members may not have noticed these deaths yet.
-        let down = absences.awaited().filter(|it| with_down && !absences.has_announced(it));
-        members.extend(down.map(|it| it.node).take(ASKED_MEMBERS_MAX - members.len()));
         if let Some(owner) = self.any_of(&missing) {
             let members = vec![owner.node];
             self.send_to_member(
@@ -125,8 +123,14 @@ impl Cluster {
                 Message::AskAnnouncements { members, with_down: false },
             );
         }
-        if let Some(other) = self.any_of(&all) {
-            self.requests_for_down.left = self.requests_for_down.left.saturating_sub(1);
+        let all = self.membership.active().values().filter(|it| self.takes_announcements(it));
+        let Some(other) = self.any_of(&Vec::from_iter(all.copied())) else { return };
+        self.requests_for_down.made = self.requests_for_down.made.saturating_add(1);
+        let requests = members.len().div_ceil(ASKED_MEMBERS_MAX).clamp(1, REQUESTS_PER_ROUND_MAX);
+        let mut batches = members.chunks(ASKED_MEMBERS_MAX);
+        for _ in 0..requests {
+            let members = batches.next().unwrap_or_default().to_vec();
+            let with_down = std::mem::take(&mut with_down);
             self.send_to_member(now, other, Message::AskAnnouncements { members, with_down });
         }
     }
