@@ -11,7 +11,7 @@ use grapevine_replication::Leaving;
 
 use super::Result;
 use super::new_queues::channels_held;
-use super::results::stored;
+use super::results::originals;
 use crate::broker::clients::Consumer;
 use crate::broker::observer::Place;
 use crate::broker::promises::{Gap, PROMISED_AFTER};
@@ -124,7 +124,8 @@ impl World<'_> {
             return;
         }
         let host = &b.hosts[node];
-        let on_disk = BTreeSet::from_iter(stored(&host.store));
+        // A compacted copy belongs to one channel, so only the original can go to a new one.
+        let on_disk = BTreeSet::from_iter(originals(&host.store));
         let can_hold = b.durability_at(node) != Durability::Memory && !host.store.is_full();
         b.promises.review_gaps(|gap| {
             if !is_open(gap) {

@@ -1,6 +1,5 @@
 //! Collects what an operator wants to know of a run with brokers.
 
-use std::io;
 use std::time::Duration;
 
 use grapevine_replication::Chapter;
@@ -19,13 +18,17 @@ use crate::results::{Results, Takeover};
 use crate::world::{CHECK_PERIOD, World, nanos};
 
 /// The numbers of the messages in a node's own logs and chapters, finished ones too.
-pub(super) fn stored(store: &Store) -> impl Iterator<Item = u64> {
-    let logs = store
-        .topics()
-        .into_iter()
-        .flat_map(|topic| [on_disk(store, topic), compacted(store, topic)]);
-    let own = logs.flat_map(io::Result::unwrap_or_default);
+pub(super) fn originals(store: &Store) -> impl Iterator<Item = u64> {
+    let topics = store.topics().into_iter();
+    let own = topics.flat_map(|topic| on_disk(store, topic).unwrap_or_default());
     own.chain(readable(store).into_iter().map(|(_, number)| number))
+}
+
+/// The same with the copies in its compacted logs.
+pub(super) fn stored(store: &Store) -> impl Iterator<Item = u64> {
+    let topics = store.topics().into_iter();
+    let copies = topics.flat_map(|topic| compacted(store, topic).unwrap_or_default());
+    originals(store).chain(copies)
 }
 
 impl World<'_> {
