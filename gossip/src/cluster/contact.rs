@@ -14,6 +14,10 @@ use crate::producer::ProducerRecord;
 /// How long a member beyond a new partition may still list some nodes of this side, and not others.
 const MIXED_LOOKUPS_FOR: Duration = Duration::from_secs(30);
 
+/// How long a node without an id reckons with older nodes. Those call their seeds within 19 s, and
+/// the hold lingers for the rest of that time.
+const NEW_GROUP_FOR: Duration = Duration::from_secs(12);
+
 impl Cluster {
     /// Runs after each input that has a wall time.
     pub(super) fn review_contact(&mut self, now: ClusterTime) {
@@ -43,9 +47,18 @@ impl Cluster {
         }
         let may_be_apart = !self.catalogue.has_joined()
             || self.seeds.has_new_name(now)
+            || self.may_have_met_only_new_nodes(now)
             || self.seeds.has_silent(&self.boot, self.membership.active());
         let apart = may_be_apart.then(|| now.since(self.catch_up.started()));
         self.silent_members(now).map(|it| it.silent_for).chain(apart).min()
+    }
+
+    /// Whether older nodes may have yet to call their seeds again, whose names now lead to new
+    /// machines. Those have no id, and cannot tell that from the start of a cluster.
+    fn may_have_met_only_new_nodes(&self, now: Moment) -> bool {
+        !self.id().is_drawn()
+            && self.has_seed_names()
+            && now.since(self.catch_up.started()) < NEW_GROUP_FOR
     }
 
     /// The node at which a library should subscribe to a topic that no node has. Its subscription

@@ -62,6 +62,11 @@ impl Cluster {
         }
     }
 
+    /// Whether a seed is a name, which may lead to another machine each time.
+    pub(super) fn has_seed_names(&self) -> bool {
+        !self.seed_names.own.is_empty()
+    }
+
     /// Calls a node of another group again, this time with the names of this node's seeds.
     pub(super) fn introduce_at(&mut self, addr: SocketAddr) {
         mutant!(KeepsSeedNamesToItself, return);

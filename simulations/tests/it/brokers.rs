@@ -18,8 +18,7 @@ fn run(seed: u64) -> Outcome {
 #[ignore = "slow without optimisation; `.ci/run swarms` runs it"]
 fn brokers_keep_their_rules_in_200_runs_with_all_kinds_of_trouble() {
     let mut sums = std::collections::BTreeMap::<String, u64>::new();
-    // Seed 0x5a is a known failure; see docs/internals/simulator.md.
-    for seed in (0..=200).filter(|seed| *seed != 0x5a) {
+    for seed in 0..200 {
         let outcome = run(seed);
         assert_eq!(outcome.violation, None, "seed {seed:#x}");
         for (name, count) in outcome.stats.messages {

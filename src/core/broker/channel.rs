@@ -100,9 +100,9 @@ impl CompactedId {
 /// skips them when it reaches them.
 pub struct Channel {
     cursors: ChannelCursors,
-    /// Where the channel began in the own log, if this process has created it. An emptying or a
-    /// seek sets this to the log's beginning, because the channel then lacks no earlier message.
-    began_at: Option<Position>,
+    /// Where the channel began in the own log. An emptying or a seek sets this to the log's
+    /// beginning, because the channel then lacks no earlier message.
+    began_at: Position,
     /// The wall time before which it lacks the messages, if this process has created it after the
     /// topic's first release. `i64::MAX`: it lacks all that came before its creation.
     lacks_before: Option<i64>,
@@ -148,7 +148,7 @@ impl Channel {
     pub(crate) fn new(next: Position, settings: &Settings, now: Now) -> Self {
         Self {
             cursors: ChannelCursors::new(next),
-            began_at: None,
+            began_at: Position::default(),
             lacks_before: None,
             pending: PendingMessages::default(),
             inactive: BTreeMap::new(),
@@ -531,7 +531,7 @@ impl Channel {
 
     /// Forgets all pending messages, which gives the consumers their credit back.
     pub(crate) fn clear_pending(&mut self, wakes: &mut Wakes) {
-        self.began_at = Some(Position::default());
+        self.began_at = Position::default();
         self.pending.clear();
         self.exhausted.clear();
         self.unread_letters.clear();

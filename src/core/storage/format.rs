@@ -8,7 +8,7 @@ use crate::data_path::{DataPath, of_path};
 use crate::disk::Disk as _;
 
 /// The format that this build writes.
-pub const FORMAT: u32 = 5;
+pub const FORMAT: u32 = 6;
 
 /// The formats with journals, but without a shared log.
 const FORMATS_WITHOUT_SHARED_LOG: std::ops::RangeInclusive<u64> = 2..=4;

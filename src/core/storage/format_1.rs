@@ -134,7 +134,7 @@ fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
     let jumps = Jump::decode_all(input)?;
     let pending = decode_pending(input)?;
     let cursors = [(LogId::OWN, SavedCursor { next, known_end, deferred_ahead, jumps })].into();
-    input.finish().map(|()| SavedChannel { is_paused, cursors, pending })
+    input.finish().map(|()| SavedChannel { is_paused, cursors, pending, ..SavedChannel::default() })
 }
 
 fn decode_pending(input: &mut Decoder<'_>) -> Result<Vec<SavedMessage>, DecodeError> {

@@ -100,6 +100,8 @@ pub struct SavedMessage {
 pub struct SavedChannel {
     /// Whether deliveries are stopped.
     pub is_paused: bool,
+    /// It has never had the own log's records before this position.
+    pub began_at: Position,
     /// How far it has read each log.
     pub cursors: BTreeMap<LogId, SavedCursor>,
     /// Its pending messages.
@@ -185,7 +187,8 @@ impl ChannelEntry {
         })?;
         let has_left = input.bool()?;
         let left = input.list(LEFT_BYTES, |input| Ok((LogId(input.u32()?), input.u64()?)))?;
-        let state = SavedChannel { is_paused, cursors: cursors.into_iter().collect(), pending };
+        let cursors = cursors.into_iter().collect();
+        let state = SavedChannel { is_paused, cursors, pending, ..SavedChannel::default() };
         Ok(Self { state, left: has_left.then_some(left) })
     }
 }
@@ -291,6 +294,9 @@ impl Frame {
             out.name(name);
             entry.encode(out);
         });
+        for (_, entry) in channels {
+            out.position(entry.state.began_at);
+        }
         out.into_bytes()
     }
 
@@ -311,8 +317,14 @@ impl Frame {
         let exported_end = deleted.last().and_then(|name| decode_exported_end(name));
         deleted.pop_if(|_| exported_end.is_some());
         let created = input.list(NAME_BYTES, Decoder::name)?;
-        let channels =
+        let mut channels =
             input.list(CHANNEL_BYTES, |input| Ok((input.name()?, ChannelEntry::decode(input)?)))?;
+        // Before format 6, a frame ends here. Its channels count as having had all records.
+        if !input.is_empty() {
+            for (_, entry) in &mut channels {
+                entry.state.began_at = input.position()?;
+            }
+        }
         input.finish()?;
         let topic = SavedTopic { is_paused, high_watermark, compacted_end, exported_end };
         Ok(Self { topic, chapters: chapters.map(BTreeMap::from_iter), deleted, created, channels })

@@ -126,7 +126,8 @@ impl Written {
             known_end: high_watermark,
         };
         let cursors = [(LogId::OWN, cursor)].into();
-        SavedChannel { is_paused: self.is_paused, cursors, pending: self.entries }
+        let began_at = Position::default();
+        SavedChannel { is_paused: self.is_paused, began_at, cursors, pending: self.entries }
     }
 }
 

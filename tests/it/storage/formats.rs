@@ -136,9 +136,9 @@ fn replicas_of_format_1_are_delivered_by_their_writer_and_by_their_replica() {
 #[test]
 fn a_later_format_is_refused_by_its_number() {
     let node = prepare("side-log", &[]);
-    std::fs::write(node.data_path().join("format"), "6\n").expect("a file");
+    std::fs::write(node.data_path().join("format"), "99\n").expect("a file");
     let outcome = run_to_exit(node.command());
-    assert!(outcome.stderr.contains("the data path has format 6"), "{}", outcome.stderr);
+    assert!(outcome.stderr.contains("the data path has format 99"), "{}", outcome.stderr);
     assert!(outcome.code == Some(1) && !node.data_path().join("topics/t.topic/journal").exists());
 }
 
@@ -159,5 +159,5 @@ fn the_settings_of_be36da0_stay_in_force_and_what_has_ended_is_dropped() {
     node.restart();
     node.create_channel("kept", "c");
     assert_eq!(node.channel_stats("kept", "c")["paused"], true);
-    assert!(read("replicas-of-topics").starts_with("kept ") && read("format") == "5\n");
+    assert!(read("replicas-of-topics").starts_with("kept ") && read("format") == "6\n");
 }

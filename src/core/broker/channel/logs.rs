@@ -109,13 +109,14 @@ impl Channel {
         self.wake_for(self.waiting(), wakes);
     }
 
-    /// Where the channel began in the own log, if that is known.
-    pub(crate) const fn began_at(&self) -> Option<Position> {
+    /// Where the channel began in the own log.
+    pub(crate) const fn began_at(&self) -> Position {
         self.began_at
     }
 
     pub(crate) const fn set_began_at(&mut self, position: Position) {
-        self.began_at = Some(position);
+        self.began_at = position;
+        self.is_dirty = true;
     }
 
     pub(crate) const fn lacks_before(&self) -> Option<i64> {

@@ -126,6 +126,7 @@ impl Channel {
         let inactive = self.inactive.iter().map(|(&id, inactive)| (id, inactive.cursor.clone()));
         SavedChannel {
             is_paused: self.is_paused,
+            began_at: self.began_at,
             cursors: cursors.chain(inactive).collect(),
             pending,
         }
@@ -160,8 +161,9 @@ impl Channel {
     ) -> Self {
         let mut channel = Self::new(logs.own.high_watermark, settings, now);
         channel.is_dirty = state.is_none();
-        let SavedChannel { is_paused, cursors, pending } = state.unwrap_or_default();
+        let SavedChannel { is_paused, began_at, cursors, pending } = state.unwrap_or_default();
         channel.is_paused = is_paused;
+        channel.began_at = began_at;
         let to_inactive = |(id, cursor)| (id, InactiveCursor { cursor, pending: Vec::new() });
         channel.inactive = cursors.into_iter().map(to_inactive).collect();
         let mut of_own = channel.inactive.remove(&LogId::OWN).unwrap_or_default();

@@ -154,7 +154,7 @@ impl<D: Disk> Topic<D> {
         if checkpoint.has_compacted && !is_written {
             self.unsaved.compacted_not_written();
         }
-        let is_holding = self.settings.hold.is_on() && !self.is_disk_full;
+        let held = self.held_logs();
         self.held_bytes = 0;
         let mut forgotten = Vec::new();
         for &(id, floor) in &checkpoint.floors {
@@ -168,10 +168,12 @@ impl<D: Disk> Topic<D> {
                 continue;
             }
             let floor = log.free_below(log.unsaved.map_or(floor, |unsaved| unsaved.min(floor)));
-            // The other nodes decide when a chapter goes. And a log that keeps messages in memory
-            // would have to write them.
-            if is_holding && id == LogId::OWN && log.records.writes_through() {
-                self.held_bytes = log.records.release_keeping_files(floor);
+            if held.contains(&id) {
+                // Without the hold, a forgotten chapter would go with its last file.
+                if log.role() == Some(Role::LocalOnly) {
+                    log.records.give_up_last();
+                }
+                self.held_bytes += log.records.release_keeping_files(floor);
                 continue;
             }
             let segments = log.records.release(floor);

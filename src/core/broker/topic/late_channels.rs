@@ -32,6 +32,9 @@ const PROMPT_NS: i64 = 200_000_000;
 /// Most messages of a gap that a channel gets. Each takes memory until it is finished.
 const GAP_MESSAGES_MAX: usize = 1 << 20;
 
+/// Most chapters of a topic that the hold keeps. Small ones would never reach its limit of bytes.
+const HELD_CHAPTERS_MAX: usize = 32;
+
 /// A durable channel that another node has created earlier.
 #[derive(Clone, Debug)]
 pub struct LateChannel {
@@ -46,8 +49,8 @@ impl LateChannel {
         Self { name, since, lacks_before: None }
     }
 
-    /// The same with the stored result of [`Topic::lacks_before`]. After a restart, nothing else
-    /// says where the channel began.
+    /// The same with the stored result of [`Topic::lacks_before`]. It says where the gap ends in
+    /// chapters.
     #[must_use]
     pub fn lacking_before(self, lacks_before: Option<i64>) -> Self {
         Self { lacks_before, ..self }
@@ -108,6 +111,24 @@ impl<D: Disk> Topic<D> {
         Some(self.channels.get(channel)?.lacks_before()?.min(now.wall + 1))
     }
 
+    /// The logs whose finished records stay because of the hold. Replicas at other nodes do not.
+    pub(super) fn held_logs(&self) -> Vec<LogId> {
+        // A log that keeps messages in memory would have to write them.
+        let can_hold = !self.is_disk_full && self.logs.own.records.writes_through();
+        if !can_hold || !self.settings.hold.is_on() {
+            return Vec::new();
+        }
+        // A retention decides by itself how long chapters stay.
+        let is_held = |id: LogId, log: &TopicLog<D>| {
+            !self.retains_in_chapters()
+                && !id.is_compacted()
+                && !log.records.segments().is_empty()
+                && log.role().is_some_and(|role| role != Role::Demoted)
+        };
+        let chapters = self.logs.oldest_first(is_held).into_iter().rev().take(HELD_CHAPTERS_MAX);
+        chapters.chain([LogId::OWN]).collect()
+    }
+
     fn catch_up(
         &mut self,
         channel: &LateChannel,
@@ -135,7 +156,7 @@ impl<D: Disk> Topic<D> {
         if rules.in_order == Some(true) || rules.drops() {
             return Ok(());
         }
-        let until = self.end_of_gap(channel, now)?;
+        let until = self.end_of_gap(&channel.name);
         self.fill_gap(&channel.name, from..until, now, wakes)?;
         let gap = Gap { since, until: channel.lacks_before };
         if gap.until.is_some() {
@@ -239,9 +260,7 @@ impl<D: Disk> Topic<D> {
         let received_from = chapter.received_from(name);
         let has_all = from >= end.unwrap_or(log.high_watermark)
             || received_from.is_some_and(|seq| seq <= from.seq);
-        // Nothing says how much of an earlier process's backlog was emptied.
-        let may_be_emptied = chapter.began_as_backlog && !chapter.is_of_this_process;
-        if has_all || may_be_emptied || chapter.role == Role::Demoted {
+        if has_all || chapter.role == Role::Demoted {
             return Ok(());
         }
 
@@ -251,6 +270,13 @@ impl<D: Disk> Topic<D> {
         seek.set_found(id, from);
         if let Some(seq) = received_from {
             seek.spare(self.channels[name].finished_from(id, seq, log.high_watermark.seq));
+        }
+        // Only the replay of retained records goes on at the next primary. Without a policy, the
+        // retention ends with the replay.
+        if let Some(TopicLog { chapter: Some(chapter), high_watermark, .. }) = self.logs.get_mut(id)
+            && !chapter.is_retained()
+        {
+            chapter.retain_from(from.seq, high_watermark.seq);
         }
         self.seek(name, &seek, now, wakes);
         if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
@@ -267,16 +293,10 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The position in the own log from which a channel has got the messages.
-    fn end_of_gap(&mut self, late: &LateChannel, now: Now) -> io::Result<Position> {
-        let channel = &self.channels[&late.name];
+    fn end_of_gap(&self, name: &ChannelName) -> Position {
+        let channel = &self.channels[name];
         let next = channel.cursors().get(LogId::OWN).map(|it| it.next).unwrap_or_default();
-        let first_unfinished = channel.floor(LogId::OWN, next);
-        let began_at = match (channel.began_at(), late.lacks_before) {
-            (Some(position), _) => position,
-            (None, Some(time)) => self.first_released_since(LogId::OWN, time, now)?,
-            (None, None) => Position::default(),
-        };
-        Ok(began_at.min(first_unfinished))
+        channel.began_at().min(channel.floor(LogId::OWN, next))
     }
 
     /// Makes the messages of a range of the own log pending in a channel that has not had them.

@@ -46,10 +46,11 @@ pub(super) fn look_ahead_in<D: Disk>(
     let from = cursor.known_end();
     let mut until: Position = from;
     let mut found = Vec::new();
+    let end = cursor.deferred_from.min(cursor.end);
     // A delivery meets the same error, and reports it.
-    let _ = log.read(from, cursor.deferred_from.min(cursor.end).seq, &mut |record| {
+    let read = log.read(from, end.seq, &mut |record| {
         // A damaged record may be a deferred publish, which a repair brings back.
-        if record.position.seq != until.seq {
+        if id.is_chapter() && record.position.seq != until.seq {
             return ControlFlow::Break(());
         }
         until = record.next;
@@ -60,5 +61,11 @@ pub(super) fn look_ahead_in<D: Disk>(
             ControlFlow::Break(())
         }
     });
+    // What a crash has taken out of the own log never returns, and may be its last part.
+    if let Ok(next) = read
+        && !id.is_chapter()
+    {
+        until = next.min(end);
+    }
     until > from && channel.add_found_deferred(id, &found, until, now)
 }

@@ -19,7 +19,7 @@
 //! - K6: An id is in flight once in a channel. After a crash during compaction, two logs have the
 //!   same message (`defer_duplicate_id`).
 //! - K7: A chapter goes when the replicas agree and this node does not need it. Ephemeral channels,
-//!   replays and retention may need it longer (`unneeded_chapters`).
+//!   replays, retention and the hold may need it longer (`unneeded_chapters`).
 //! - K8: A chapter whose list of channels is lost goes to all durable channels (`assume_channels`).
 
 use std::collections::BTreeSet;
@@ -428,6 +428,7 @@ impl<D: Disk> Topic<D> {
     /// The chapters that no other node expects this one to deliver, and that nothing here needs.
     pub fn unneeded_chapters(&mut self, now: Now) -> Vec<(ChapterName, Role)> {
         let mut unneeded = Vec::new();
+        let held = self.held_logs();
         for id in self.logs.oldest_first(|_, it| it.role().is_some_and(|it| it != Role::Primary)) {
             let readers = self.channels.iter_mut().filter(|(_name, _)| {
                 mutant!(DropsLogOfEphemeralReader && _name.is_ephemeral(), return false);
@@ -444,6 +445,7 @@ impl<D: Disk> Topic<D> {
             let end = log.end();
             let is_busy = |log: &TopicLog<D>| log.backlog() > 0 || log.unsaved.is_some();
             let is_needed = is_read
+                || held.contains(&id)
                 || self.logs.get(id).is_some_and(is_busy)
                 || (role == Role::LocalOnly && self.retained_from(id, end, now) < end);
             if !is_needed {

@@ -1,8 +1,8 @@
-//! Cases in which a chapter's next primary learns that a channel is older than it was here.
+//! Cases in which a channel comes late to the messages of chapters.
 
 use super::*;
-use crate::LateChannel;
 use crate::edge_tests::{channel, drain};
+use crate::{EndReason, HoldReview, LateChannel};
 
 fn publish(node: &mut Node, body: &str, now: Now) {
     let mut batch = Batch::new();
@@ -36,4 +36,50 @@ fn a_channel_gets_what_it_has_lacked_at_the_writer_and_nothing_that_it_has_finis
         consumer(&mut successor.lock(), name, BY, 10);
         assert_eq!(drain(&mut successor.lock(), name, now), expected, "{name}");
     }
+}
+
+fn add_late_channel(node: &Node, now: Now) {
+    let late = LateChannel::new(ChannelName::new("late").unwrap(), NOW.wall);
+    node.lock().add_late_channels(&[late], now, &mut Wakes::default());
+}
+
+fn take(node: &Node, name: &str, now: Now) -> Vec<String> {
+    consumer(&mut node.lock(), name, BY, 10);
+    drain(&mut node.lock(), name, now)
+}
+
+#[test]
+fn the_next_primary_delivers_what_a_late_channel_has_missed() {
+    let mut node = Node::new(true, &Arc::default());
+    channel(&mut node.lock(), "slow");
+    publish(&mut node, "missed", NOW);
+    let now = later(NOW, MINUTE);
+    add_late_channel(&node, now);
+    node.report_updates();
+    publish(&mut node, "new", now);
+
+    assert_eq!(take(&node.successor(now), "late", now), ["missed", "new"]);
+}
+
+#[test]
+fn the_hold_keeps_a_finished_chapter_until_it_ends() {
+    let mut node = Node::new(true, &Arc::default());
+    let hold = node.lock().settings().hold.clone();
+    let review = |silence| HoldReview { silence, held_bytes: 0, free_bytes: u64::MAX };
+    hold.review(NOW.mono, review(Some(MINUTE)));
+    channel(&mut node.lock(), "old");
+    publish(&mut node, "missed", NOW);
+    take(&node, "old", NOW);
+    node.lock().end_chapters(EndReason::Stall);
+    node.forget(NOW);
+    node.round(false, NOW);
+    assert!(node.lock().held_bytes() > 0);
+
+    let now = later(NOW, MINUTE);
+    add_late_channel(&node, now);
+    assert_eq!(take(&node, "late", now), ["missed"]);
+    hold.review(now.mono, review(None));
+    node.round(false, now);
+    node.forget(now);
+    assert_eq!(node.lock().chapter_names(), []);
 }

@@ -139,6 +139,7 @@ impl Channel {
         }
         pending.extend(new.pending.into_iter().map(by_record));
         state.is_paused = new.is_paused;
+        state.began_at = new.began_at;
         let jumps = self.jumps.get_or_insert_with(|| {
             let mut jumps = BTreeMap::new();
             add_jumps(&mut jumps, &state.cursors);

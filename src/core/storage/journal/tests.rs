@@ -23,7 +23,8 @@ fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
     let cursors = [(LogId::OWN, cursor)].into();
     let pending = pending.iter().map(message).collect();
     let left = left.map(|left| left.iter().map(|&seq| (LogId::OWN, seq)).collect());
-    ChannelEntry { state: SavedChannel { is_paused: false, cursors, pending }, left }
+    let began_at = position(next / 2);
+    ChannelEntry { state: SavedChannel { is_paused: false, began_at, cursors, pending }, left }
 }
 
 fn frame(number: u64, channel: &str, entry: ChannelEntry) -> Frame {

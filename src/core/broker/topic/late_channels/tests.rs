@@ -151,11 +151,24 @@ fn a_channel_that_was_subscribed_here_too_late_gets_the_gap_and_nothing_twice() 
             bench.restart();
         }
 
-        let channel = late("new", 10).lacking_before(Some(second(60).wall));
-        bench.add(std::slice::from_ref(&channel));
-        bench.add(&[channel]);
-        bench.restart();
+        for _ in 0..2 {
+            bench.add(&[late("new", 10)]);
+            bench.restart();
+        }
         assert_eq!(bench.take("new"), Vec::from_iter((10..60).chain(70..75)));
+    }
+}
+
+#[test]
+fn a_restart_brings_no_gap_again_that_a_channel_has_finished() {
+    let mut bench = Bench::holding();
+    bench.run_until(60);
+    channel(&mut bench.topic, "new");
+    for expected in [Vec::from_iter(10..60), Vec::new()] {
+        // Gossip may store the end of the gap later than the topic has filled it.
+        bench.add(&[late("new", 10).lacking_before(Some(second(60).wall))]);
+        assert_eq!(bench.take("new"), expected);
+        bench.restart();
     }
 }
 
