@@ -261,6 +261,22 @@ impl ClusterSettings {
         orphaned.filter_map(|(queue, _)| self.end_of_factor(queue)).collect()
     }
 
+    /// The entries that end the requests which drop or replay messages, so that no further node
+    /// applies them. A deleted queue stays deleted until a node shows that it has it.
+    pub fn ends_of_requests(&self) -> Vec<(Subject, Entry)> {
+        let ends = self.iter().filter_map(|(subject, entry)| {
+            let value = match entry.value() {
+                Value::DropsBefore(_) => Value::DropsBefore(0),
+                Value::Replay(_) => Value::Replay(Replay::new(i64::MAX, 0, false)),
+                Value::Deleted => Value::Kept,
+                _ => return None,
+            };
+            // A later time would also win against the requests that have followed this one.
+            Some((subject.clone(), Entry::new(entry.at(), NodeId(u64::MAX), value)))
+        });
+        ends.collect()
+    }
+
     /// When a topic was last emptied or deleted in the cluster, in Unix milliseconds by the clock
     /// of the node that got the request; 0: never. Dedup ids from before that do not count.
     pub fn cleared_at(&self, topic: &TopicName) -> u64 {

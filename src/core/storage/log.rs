@@ -312,16 +312,12 @@ impl<D: Disk> Log<D> {
         removable.map(|(_, segment)| segment.bytes()).sum()
     }
 
-    /// Lets the log begin with its first file again, as it does after a start. Records that were
-    /// released before they were written leave a gap, as they do then. No I/O.
+    /// Lets the log begin with its first file again, as it does after a start. That is safe only if
+    /// the files have all released records. No I/O.
     pub fn reopen_released(&mut self) {
-        if self.options.mode == Mode::MemoryOnly {
-            return;
+        if self.writes_through() {
+            self.floor = Position::default();
         }
-        if self.tail.at(self.written.offset).is_none() {
-            self.written = self.tail.first_from(self.written.offset).unwrap_or(self.end);
-        }
-        self.floor = Position::default();
     }
 
     /// The size from which a finished last segment is removed.

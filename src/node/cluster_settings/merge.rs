@@ -20,7 +20,7 @@ pub(super) fn greeting(cluster: ClusterId) -> Vec<u8> {
     [&REVISION[..], &cluster.0.to_be_bytes()].concat()
 }
 
-/// Fails while two nodes of a merge still have different ids. One of them has yet to drop its
+/// Fails while two nodes of a merge still have different ids. One of them has yet to end its
 /// deletions. A member of release 0.6.0 sends no id.
 pub(super) fn check_greeting(theirs: &[u8], own: ClusterId) -> io::Result<()> {
     let id = theirs.get(REVISION.len()..).and_then(|id| id.try_into().ok());

@@ -70,8 +70,8 @@ impl<H: Host> Executor<'_, H> {
     /// Takes the number of times that this process has given up its cluster id for another one.
     /// Call it before each comparison, and compare only with nodes that have the same id.
     ///
-    /// The deletions of each group were not about the other one's queues. So this node drops its
-    /// own entries for them, and applies none from before now.
+    /// The deletions of each group were not about the other one's queues. So this node ends its
+    /// own ones, and applies none from before now.
     pub fn note_merges(self, merges: u64) {
         let state = self.state().settings();
         let _changing = state.changing.lock();
@@ -85,8 +85,10 @@ impl<H: Host> Executor<'_, H> {
 
         *state.member_since.lock() = Some(now);
         self.host().small_files().save(SmallFile::MemberSince, now.to_string(), true);
-        let horizon = self.host().replicator().settings().horizon_for(now);
-        self.follow_horizon(horizon.unwrap_or(0));
+        let ends = self.host().replicator().settings().ends_of_requests();
+        for (subject, entry) in &ends {
+            self.insert(subject, entry);
+        }
         self.write_settings();
     }
 
