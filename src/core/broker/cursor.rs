@@ -197,6 +197,12 @@ impl ChannelCursor {
         self.will_read(position.seq) && (!is_deferred || self.lacks_deferred_at(position))
     }
 
+    /// Whether an unread record is one of [`deferred_ahead`](Self::deferred_ahead).
+    pub(crate) fn is_pending_ahead(&self, record: &Record<'_>) -> bool {
+        let seq = record.position.seq;
+        self.kept.contains(seq) || self.will_read(seq) && !self.will_deliver(record)
+    }
+
     /// Notes that a waiting record becomes pending. Returns `false` if it was not waiting.
     pub(crate) fn keep(&mut self, record: &PendingMessage, is_deferred: bool) -> bool {
         let is_waiting = self.is_waiting(record.position, is_deferred);

@@ -146,29 +146,27 @@ impl Channel {
         self.is_dirty |= self.cursors.change(log_id, |cursor| cursor.skip(from, to)).is_some();
     }
 
-    /// Drops the unfinished messages before the `ends` of their logs. Of those in other logs, it
-    /// drops the ones that `is_older` selects.
+    /// Drops the unfinished messages before the `ends` of their logs. Each end comes with the
+    /// number of records before it that are pending ahead of the cursor. Of the messages in other
+    /// logs, it drops the ones that `is_older` selects.
     pub(crate) fn drop_older(
         &mut self,
-        ends: &BTreeMap<LogId, Position>,
+        ends: &BTreeMap<LogId, (Position, u64)>,
         is_older: impl Fn(&PendingMessage) -> bool,
         wakes: &mut Wakes,
     ) {
-        for (&log_id, &end) in ends {
+        for (&log_id, &(end, deferred)) in ends {
             let Some(mut cursor) = self.cursors.take(log_id) else { continue };
             let unread = cursor.next..end.min(cursor.end);
             if !unread.is_empty() {
-                let deferred = self.pending.iter().filter(|(_, pending)| {
-                    pending.log_id == log_id && unread.contains(&pending.position)
-                });
-                cursor.pass(unread.end, deferred.count() as u64);
+                cursor.pass(unread.end, deferred);
                 self.report_finished(log_id, 0, unread.end.seq);
                 self.is_dirty = true;
             }
             self.cursors.put(log_id, cursor);
         }
         let is_dropped = |pending: &PendingMessage| match ends.get(&pending.log_id) {
-            Some(end) => pending.position < *end,
+            Some((end, _)) => pending.position < *end,
             None => is_older(pending),
         };
         let dropped = self.pending.iter().map(|(_, it)| it).filter(|it| is_dropped(it));

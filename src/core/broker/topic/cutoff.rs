@@ -55,7 +55,10 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<()> {
-        let ends = self.ends_of_older(cutoff, now)?;
+        let mut ends = BTreeMap::new();
+        for (id, end) in self.ends_of_older(cutoff, now)? {
+            ends.insert(id, (end, self.count_deferred_ahead(channel, id, end)?));
+        }
         let steps = self.settings.clock_steps.clone();
         let is_older = |it: &PendingMessage| steps.published(it.stamp(), now) < cutoff;
         let returned = self.returned_since(channel, cutoff, is_older);
@@ -68,6 +71,24 @@ impl<D: Disk> Topic<D> {
             self.next_due = self.next_due.min(channel.next_due());
         }
         Ok(())
+    }
+
+    /// How many of a cursor's records before `end` it counts as pending ahead. Some of them may be
+    /// finished, compacted or exported by now, so only the log can tell.
+    fn count_deferred_ahead(&mut self, channel: &str, id: LogId, end: Position) -> io::Result<u64> {
+        let cursor = self.channels.get(channel).and_then(|it| it.cursors().get(id));
+        let cursor = cursor.filter(|it| it.deferred_ahead > 0);
+        let Some((cursor, log)) = cursor.zip(self.logs.get_mut(id)) else { return Ok(0) };
+        let mut count = 0;
+        log.records.read(cursor.next, end.min(cursor.end).seq, &mut |record| {
+            count += u64::from(cursor.is_pending_ahead(&record));
+            if count < cursor.deferred_ahead {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        Ok(count)
     }
 
     /// Drops the messages of the topic's backlog that were published before the wall time `cutoff`.
@@ -148,6 +169,24 @@ mod tests {
         let stats = topic.stats(second(100), &|_| true);
         assert_eq!((stats.channels[0].depth, stats.channels[0].deferred_count), (54, 6));
         assert_eq!(rest(&mut topic), Vec::from_iter(40..100));
+    }
+
+    #[test]
+    fn a_finished_deferred_publish_before_the_cutoff_hides_no_later_message() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        channel(&mut topic, "c");
+        let ids = IdSource::new(1, 0);
+        let wakes = &mut Wakes::default();
+        for (number, due) in [(0, 0), (1, second(2).wall), (2, 0)] {
+            let mut batch = Batch::new();
+            batch.push(number.to_string().as_bytes(), due);
+            topic.publish(&mut batch, &ids, second(number), wakes).unwrap();
+        }
+        // As after its delivery, which does not wait for the messages before it.
+        topic.channels.get_mut("c").unwrap().keep_pending(|_| false, wakes);
+
+        topic.drop_older_in_channel("c", second(2).wall, second(100), wakes).unwrap();
+        assert_eq!(topic.unexported(), 1);
     }
 
     #[test]
