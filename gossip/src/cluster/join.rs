@@ -172,7 +172,8 @@ impl Cluster {
     pub(super) fn try_next_seed(&mut self, now: Moment) {
         if let Some(addr) = self.join.next_candidate(now) {
             // An address that has led into this cluster probably does again, and a hello is cheap.
-            if self.destination(addr) != Destination::Unknown
+            if self.join.is_synced()
+                && self.destination(addr) != Destination::Unknown
                 && !self.membership.active().is_empty()
             {
                 return self.ask_seed(now, addr);

@@ -178,7 +178,9 @@ impl JoinRounds {
             addrs.sort_unstable();
             addrs.dedup();
             self.had_candidates |= addrs.iter().any(|addr| !leads_here(*addr));
-            addrs.retain(|addr| destination(*addr) != Destination::Settled);
+            // Members may find this node by datagrams, which bring no full state.
+            let is_settled = |addr| self.is_synced && destination(addr) == Destination::Settled;
+            addrs.retain(|addr| *addr != own && !is_settled(*addr));
             mutant!(NeverRedialsOwnAddress, addrs.retain(|addr| !leads_here(*addr)));
             self.had_strangers |= !addrs.is_empty();
             for at in (1..addrs.len()).rev() {
