@@ -659,11 +659,10 @@ fn a_replay_of_a_forgotten_chapter_goes_on_at_another_node_when_its_node_drains(
     let mut ids = Vec::new();
     let limits = PullLimits { messages_max: 2, bytes_max: 1 << 20 };
     core.pull("a", BY, limits, now, wakes, &mut |it| ids.push(it.id)).unwrap();
-    assert_eq!(core.forgotten_to_replicate(true, now), [], "consumers answer first");
+    assert_eq!(core.forgotten_to_replicate(now), [], "consumers answer first");
     core.finish("a", BY, ids[0], now).unwrap();
     core.requeue("a", BY, ids[1], DELAY, now, wakes).unwrap();
-    assert_eq!(core.forgotten_to_replicate(false, now), []);
-    assert_eq!(core.forgotten_to_replicate(true, now), [name]);
+    assert_eq!(core.forgotten_to_replicate(now), [name]);
 
     let known = core.state_of_forgotten(name).unwrap();
     let firsts = Vec::from_iter(known.listed().map(|(_, finished)| finished.first_missing(0)));

@@ -62,7 +62,10 @@ impl<D: Disk> ReplicaLog<D> {
             self.sync()?;
         }
         let _no_sync = self.device.lock();
-        self.log.lock().take().ok_or_else(|| io::ErrorKind::NotFound.into())
+        let mut log = self.log.lock().take().ok_or(io::ErrorKind::NotFound)?;
+        // A late channel may need finished records whose file is still there.
+        log.reopen_released();
+        Ok(log)
     }
 
     /// Ends all work on the log, before its files are removed.

@@ -67,7 +67,7 @@ impl<H: Host> Executor<'_, H> {
                     self.host().replicator().is_finished(&Chapter::of(topic.name(), name))
                 });
             }
-            for name in core.forgotten_to_replicate(self.is_draining(), self.host().now()) {
+            for name in core.forgotten_to_replicate(self.host().now()) {
                 jobs.push(BackgroundJob(Work::Replicate(Chapter::of(topic.name(), name))));
             }
             for (name, role) in core.unneeded_chapters(self.host().now()) {

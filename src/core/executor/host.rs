@@ -112,6 +112,9 @@ pub trait Host {
     /// Whether publishes are refused, because the disk is full or fails.
     fn is_disk_full(&self) -> bool;
 
+    /// Whether the node's [hold](grapevine_broker::Hold) is on.
+    fn is_holding(&self) -> bool;
+
     /// The capacity that the disk and its limit leave for the retained messages of other nodes.
     fn capacity_for_retained(&self) -> Capacity;
 

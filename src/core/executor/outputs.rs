@@ -183,6 +183,7 @@ impl<H: Host> Executor<'_, H> {
             false => self.host().chapter_disk(chapter)?.sync_replaced(&[CHAPTER_STATE_FILE]),
         };
         let freed = match place {
+            Place::Replica(_) if self.holds_replica(chapter, below, is_final) => Ok(()),
             Place::Replica(replica) => {
                 let keeps_last = is_final
                     && replica.give_up_last_unless_small(below)
@@ -217,7 +218,7 @@ impl<H: Host> Executor<'_, H> {
         self.places().remove(chapter);
         self.places().end_waiting(chapter);
         self.state().deleted().lock().remove(chapter);
-        self.state().small_segments().lock().remove(chapter);
+        self.state().postponed_frees().lock().remove(chapter);
         if let Err(error) = self.host().remove_chapter(chapter) {
             error!(%chapter, %error, "cannot remove a replica");
         }

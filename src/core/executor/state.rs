@@ -15,6 +15,7 @@ use crate::delivery::Deleted;
 use crate::export_schedule::ExportSchedule;
 use crate::home::AppliedHomes;
 use crate::places::Places;
+use crate::postponed_frees::PostponedFree;
 use crate::scrub::Scrubber;
 use crate::settings::SettingsState;
 use crate::{HostedTopic, ScrubMetrics};
@@ -31,7 +32,7 @@ pub struct ExecutorState<T: HostedTopic> {
     /// Chapters that are not delivered, because their topic was deleted after their last message.
     deleted: Mutex<BTreeMap<Chapter, Deleted>>,
     /// Replicas that keep a small finished file: until when, and where their records end.
-    small_segments: Mutex<BTreeMap<Chapter, (Moment, u64)>>,
+    postponed_frees: Mutex<BTreeMap<Chapter, PostponedFree>>,
     /// Topics that wait for chapters which they do not deliver yet.
     expecting: Mutex<BTreeMap<TopicName, Arc<T>>>,
     settings: SettingsState,
@@ -53,7 +54,7 @@ impl<T: HostedTopic> ExecutorState<T> {
             places: Places::default(),
             bookkeeping: Bookkeeping::default(),
             deleted: Mutex::default(),
-            small_segments: Mutex::default(),
+            postponed_frees: Mutex::default(),
             expecting: Mutex::default(),
             settings: SettingsState::default(),
             homes: AppliedHomes::default(),
@@ -84,8 +85,8 @@ impl<T: HostedTopic> ExecutorState<T> {
         &self.deleted
     }
 
-    pub(crate) const fn small_segments(&self) -> &Mutex<BTreeMap<Chapter, (Moment, u64)>> {
-        &self.small_segments
+    pub(crate) const fn postponed_frees(&self) -> &Mutex<BTreeMap<Chapter, PostponedFree>> {
+        &self.postponed_frees
     }
 
     pub(crate) const fn settings(&self) -> &SettingsState {

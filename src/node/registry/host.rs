@@ -74,6 +74,10 @@ impl Host for Registry {
         }
     }
 
+    fn is_holding(&self) -> bool {
+        self.settings.hold.is_on()
+    }
+
     fn is_disk_full(&self) -> bool {
         // A disk that hangs has its own rules, which know when all disks do so at once.
         self.lacks_space() || !self.health.is_ok() && !self.health.is_hanging()

@@ -17,7 +17,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
         super::bookkeeping::run(&registry),
         repeat(&registry, SCRUB_PERIOD, |executor| executor.scrub()),
         repeat(&registry, MEMBERS_PERIOD, |executor| executor.save_settings()),
-        repeat(&registry, alive_period, |executor| executor.free_small_segments()),
+        repeat(&registry, alive_period, |executor| executor.free_postponed()),
         repeat(&registry, alive_period, |executor| executor.note_alive()),
     );
 }

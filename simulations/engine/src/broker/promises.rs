@@ -35,8 +35,8 @@ pub(crate) struct Gap {
     pub(crate) channel: u32,
     pub(crate) subscribed_at: u64,
     pub(crate) stored_at: u64,
-    /// Whether it has replicas or a home, or a drain may have moved it.
-    pub(crate) may_be_in_chapter: bool,
+    /// Whether its topic may get a home, or its node has begun to leave in a partition.
+    pub(crate) may_have_moved: bool,
     /// Whether its node lacked a running member then.
     pub(crate) was_apart: bool,
     /// When it was first missing from the disk of its node.

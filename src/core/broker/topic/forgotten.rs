@@ -8,16 +8,15 @@ use crate::{KnownChapter, Now, Role, Topic};
 
 impl<D: Disk> Topic<D> {
     /// The forgotten chapters that need replicas again. Some were finished before the topic had a
-    /// retention, or under release 0.2.0. Others have a replay that must go on at another node.
-    pub fn forgotten_to_replicate(&mut self, is_draining: bool, now: Now) -> Vec<ChapterName> {
+    /// retention, or under release 0.2.0. Others have a replay, which must outlast this node.
+    pub fn forgotten_to_replicate(&mut self, now: Now) -> Vec<ChapterName> {
         let mut names = Vec::new();
         for id in self.logs.oldest_first(|_, log| log.role() == Some(Role::LocalOnly)) {
             let end = self.end_of(id);
             let is_due = if self.floor(id) >= end {
                 self.retains_in_chapters() && self.retained_from(id, end, now) < end
             } else {
-                (is_draining || self.is_closed())
-                    && self.durable_channels().any(|channel| channel.unfinished_in(id) > 0)
+                self.durable_channels().any(|channel| channel.unfinished_in(id) > 0)
                     && !self.durable_channels().any(|channel| channel.has_in_flight(id))
             };
             if is_due {

@@ -111,7 +111,7 @@ impl<D: Disk> Topic<D> {
         Some(self.channels.get(channel)?.lacks_before()?.min(now.wall + 1))
     }
 
-    /// The logs whose finished records stay because of the hold. Replicas at other nodes do not.
+    /// The logs whose finished records stay because of the hold.
     pub(super) fn held_logs(&self) -> Vec<LogId> {
         // A log that keeps messages in memory would have to write them.
         let can_hold = !self.is_disk_full && self.logs.own.records.writes_through();

@@ -289,3 +289,19 @@ fn a_factor_ends_with_its_topic_but_not_with_a_channel() {
         assert_eq!(has_factor(&table, "kept"), is_left, "{deleted}");
     }
 }
+
+#[test]
+fn an_ended_deletion_drops_nothing_and_wins_against_no_later_request() {
+    let mut table = ClusterSettings::default();
+    request(&mut table, OTHER, "t", Aspect::Deletion, Value::DropsBefore(5));
+    request(&mut table, ME, "t/c", Aspect::Pause, Value::Paused);
+    let mut laggard = copy(&table);
+    for (subject, entry) in table.ends_of_requests() {
+        assert!(table.merge(&subject, &entry));
+    }
+
+    assert_eq!(learn(&mut laggard, &table), 1);
+    assert!(laggard.is_deleted(&queue("t")));
+    assert_eq!(laggard.channel_cleared_at(&queue("t/c")), 0);
+    assert_eq!(pauses(&laggard), [Some(true); 3]);
+}

@@ -150,6 +150,10 @@ impl Host for Machine<'_> {
         self.process.borrow_mut().has_new_settings = true;
     }
 
+    fn is_holding(&self) -> bool {
+        self.process.borrow().hold().is_on()
+    }
+
     fn is_disk_full(&self) -> bool {
         self.store.borrow().is_full()
     }

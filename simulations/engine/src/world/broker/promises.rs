@@ -61,7 +61,7 @@ impl World<'_> {
         b: &mut Brokers,
         at: LocalTopic,
         numbers: &[u64],
-        is_in_chapter: bool,
+        may_move: bool,
     ) {
         let host = &b.hosts[at.node];
         let Some(process) = host.process.as_ref().filter(|_| b.plan.has_services()) else { return };
@@ -75,7 +75,7 @@ impl World<'_> {
                     channel,
                     subscribed_at,
                     stored_at: self.now,
-                    may_be_in_chapter: is_in_chapter,
+                    may_have_moved: may_move,
                     was_apart: self.is_apart(b, at.node),
                     removed_at: None,
                 });
@@ -127,11 +127,13 @@ impl World<'_> {
         // A compacted copy belongs to one channel, so only the original can go to a new one.
         let on_disk = BTreeSet::from_iter(originals(&host.store));
         let can_hold = b.durability_at(node) != Durability::Memory && !host.store.is_full();
+        let is_cut = self.now < self.disturbed_until(0).saturating_add(nanos(SUSPECTS_WITHIN));
+        let leaves_while_cut = host.leaving != Leaving::No && (is_cut || self.is_apart(b, node));
         b.promises.review_gaps(|gap| {
             if !is_open(gap) {
                 return true;
             }
-            gap.may_be_in_chapter |= host.leaving != Leaving::No;
+            gap.may_have_moved |= leaves_while_cut;
             if on_disk.contains(&gap.number) {
                 return true;
             }
@@ -192,11 +194,11 @@ impl World<'_> {
     }
 
     fn is_excused(&self, b: &Brokers, gap: &Gap) -> bool {
-        // The hold keeps no chapters.
+        // What a node holds does not move with its unfinished messages.
         let was_cut = self.disturbed_until(0) > gap.subscribed_at || gap.was_apart;
         !b.observer.is_acknowledged(gap.number)
             || b.replica_ledger.may_be_lost(gap.number)
-            || gap.may_be_in_chapter && was_cut
+            || gap.may_have_moved && was_cut
             // The time of a channel's creation is compared with the times of messages.
             || b.hosts.iter().any(|host| host.has_jumps)
     }

@@ -16,7 +16,7 @@ use crate::broker::homes::Outcome;
 use crate::broker::ledger::Deferral;
 use crate::broker::process::{Machine, NoLog, Polled, SimulatedTopic};
 use crate::broker::publishers::{Publish, TopicOfPublish};
-use crate::broker::replication::{Timestamp, is_own_logs, own_logs};
+use crate::broker::replication::{Timestamp, own_logs};
 use crate::broker::requests::SKEW_NS_MAX;
 use crate::broker::{Brokers, LocalTopic, names};
 use crate::world::{World, nanos};
@@ -112,7 +112,7 @@ impl World<'_> {
                 year.stored(&stored, topic, self.now);
             }
             b.observer.stored(&stored, &channels);
-            self.note_gaps(b, local, &stored, !is_own_logs(&chapter));
+            self.note_gaps(b, local, &stored, false);
             b.replica_ledger.stored(&stored, local, &chapter, first, &channels, due);
             self.note_replayable(b, local, &stored, deliver_at != 0);
             self.note_retention(b, index, &stored);

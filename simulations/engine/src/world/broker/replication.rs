@@ -177,7 +177,7 @@ impl World<'_> {
                 }
             }
             if is_due(executor.alive_period()) {
-                executor.free_small_segments();
+                executor.free_postponed();
                 executor.note_alive();
             }
             if is_due(SCRUB_PERIOD) {
