@@ -158,7 +158,9 @@ impl<D: Disk> Topic<D> {
         }
         let until = self.end_of_gap(&channel.name);
         self.fill_gap(&channel.name, from..until, now, wakes)?;
-        let gap = Gap { since, until: channel.lacks_before };
+        // The caller may have looked before this process added the channel, with a later time.
+        let added_from = self.channels[&channel.name].lacks_before().filter(|it| *it < now.wall);
+        let gap = Gap { since, until: channel.lacks_before.or(added_from) };
         if gap.until.is_some() {
             self.replay_chapters(&channel.name, gap, now, wakes)?;
         }

@@ -83,3 +83,19 @@ fn the_hold_keeps_a_finished_chapter_until_it_ends() {
     node.forget(now);
     assert_eq!(node.lock().chapter_names(), []);
 }
+
+#[test]
+fn a_late_channel_that_turns_out_to_be_older_gets_the_earlier_messages_once() {
+    let mut node = Node::new(true, &Arc::default());
+    channel(&mut node.lock(), "slow");
+    publish(&mut node, "missed", NOW);
+    let now = later(NOW, 2 * MINUTE);
+    let late = LateChannel::new(ChannelName::new("late").unwrap(), later(NOW, MINUTE).wall);
+    node.lock().add_late_channels(&[late], now, &mut Wakes::default());
+    consumer(&mut node.lock(), "late", BY, 10);
+
+    for expected in [vec!["missed"], vec![]] {
+        add_late_channel(&node, now);
+        assert_eq!(drain(&mut node.lock(), "late", now), expected);
+    }
+}
