@@ -19,6 +19,10 @@ pub const HOLD_BYTES_MAX: u64 = 1 << 30;
 /// How long the hold goes on when all members answer again. Their channels have yet to arrive.
 pub const HOLD_LINGER: Duration = Duration::from_secs(10);
 
+/// A node that has all its members this soon after its start holds only for as long again. It has
+/// just fetched their channels, and one that restarts often would never free anything otherwise.
+const PROMPT_START: Duration = Duration::from_secs(2);
+
 /// A hold takes one part in so many of the space that would be free without it. Publishes must
 /// find room until the next review.
 const SPACE_SHARE: u64 = 4;
@@ -75,6 +79,7 @@ impl HoldLimit {
 #[derive(Debug, Default)]
 struct State {
     is_on: bool,
+    first_review_at: Option<Moment>,
     /// When a member was last silent within the limit of time.
     needed_at: Option<Moment>,
     /// How often each of [`HoldLimit::ALL`] has ended the hold.
@@ -106,8 +111,12 @@ impl Hold {
         if review.silence.is_some_and(|time| time < HOLD_TIME_MAX) {
             state.needed_at = Some(now);
         }
-        let is_needed =
-            state.needed_at.is_some_and(|at| now.since(at) < HOLD_LINGER || mutant!(HoldsForEver));
+        let started_at = *state.first_review_at.get_or_insert(now);
+        let is_needed = state.needed_at.is_some_and(|at| {
+            let is_prompt = at.since(started_at) < PROMPT_START;
+            let linger = if is_prompt { PROMPT_START } else { HOLD_LINGER };
+            now.since(at) < linger || mutant!(HoldsForEver)
+        });
 
         // One member may be back while another has been silent for too long.
         let silence = review.silence.filter(|_| !is_needed);
@@ -138,8 +147,11 @@ mod tests {
         for (time, review, is_on) in [
             (Duration::ZERO, ALL_ANSWER, false),
             (SECOND, SILENT, true),
-            (HOLD_LINGER, ALL_ANSWER, true),
-            (HOLD_LINGER + SECOND, ALL_ANSWER, false),
+            (2 * SECOND, ALL_ANSWER, true),
+            (3 * SECOND, ALL_ANSWER, false),
+            (5 * SECOND, SILENT, true),
+            (4 * SECOND + HOLD_LINGER, ALL_ANSWER, true),
+            (5 * SECOND + HOLD_LINGER, ALL_ANSWER, false),
         ] {
             assert_eq!((hold.review(at(time), review), hold.is_on()), (None, is_on), "{time:?}");
         }
