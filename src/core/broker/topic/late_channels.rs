@@ -267,7 +267,10 @@ impl<D: Disk> Topic<D> {
         }
 
         let target = Target::Time(gap.since);
-        let mark = ReplayMark::new(name, now.wall);
+        // A chapter takes each mark once, and a coarse clock gives two gaps the same time.
+        let mut marks = (now.wall..).map(|at| ReplayMark::new(name, at));
+        let mark =
+            marks.find(|it| !chapter.replays.contains(*it)).expect("a chapter has few marks");
         let mut seek = Seek::recorded(target, false, mark, Coverage::Chapter(chapter.name));
         seek.set_found(id, from);
         if let Some(seq) = received_from {
