@@ -20,12 +20,8 @@ use crate::registry::{Registry, in_parallel};
 /// which it would not if it knew that it has been away for longer than `-forget-after`. Nor
 /// must it follow the deletions that were requested since, because a backup may be restored to undo
 /// one.
-const LEFT_OUT: [&str; 4] = [
-    SmallFile::Starts.name(),
-    SmallFile::LastAlive.name(),
-    SmallFile::RemainingNodes.name(),
-    SmallFile::MemberSince.name(),
-];
+const LEFT_OUT: [&str; 3] =
+    [SmallFile::Starts.name(), SmallFile::LastAlive.name(), SmallFile::MemberSince.name()];
 
 /// How long after a backup no replicated message is compacted. Compaction finishes a message in its
 /// old place. A slightly later backup of another node would say so, and might lack the new place.

@@ -25,8 +25,7 @@ drop deletes them.
 make turns one waiting, deferred or in-flight message into a dead letter, so that the channel
 no longer delivers it. To remove a job for good, use `grapevine cancel`.";
 
-const UNKNOWN_REASON: &str =
-    "Note: -reason takes max_attempts, rejected or given_up, and not a worker's own text.\n";
+const UNKNOWN_REASON: &str = "Note: -reason takes max_attempts, expired, rejected or given_up, and not a worker's own text.\n";
 
 #[derive(Clone, Debug, Parser)]
 #[command(after_help = VERBS_HELP)]
@@ -38,7 +37,8 @@ pub struct DeadFlags {
     /// only the message with this id, as its consumer saw it (may be given multiple times)
     #[arg(long = "id", value_name = "string")]
     ids: Vec<String>,
-    /// only dead letters with this reason (max_attempts, rejected or given_up); for make, a text
+    /// only dead letters with this reason (max_attempts, expired, rejected or given_up); for make,
+    /// a text
     /// that stays with the letter
     #[arg(long, value_name = "string")]
     reason: Vec<String>,
@@ -106,7 +106,8 @@ pub fn main(flags: DeadFlags, words: &[String]) -> Started {
 }
 
 fn is_known_reason(name: &str) -> bool {
-    let known = [DeadReason::MaxAttempts, DeadReason::Rejected, DeadReason::GivenUp];
+    let known =
+        [DeadReason::MaxAttempts, DeadReason::Expired, DeadReason::Rejected, DeadReason::GivenUp];
     known.iter().any(|reason| reason.as_str() == name)
 }
 

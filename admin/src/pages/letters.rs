@@ -102,7 +102,7 @@ pub fn letters(
                 a href=(frame.link(&["topics", &of.topic])) { (of.topic) } "." }
         }
         (frame.left_out(Some(topic)))
-        (filter.form("reason", &["max_attempts", "rejected", "given_up"]))
+        (filter.form("reason", &["max_attempts", "expired", "rejected", "given_up"]))
         @if all == 0 {
             p {
                 @if !frame.missing_nodes(Some(topic)).is_empty() { "The other nodes have none." }

@@ -87,7 +87,7 @@ pub struct LetterView {
     pub id: String,
     /// Message id in the original topic.
     pub was: String,
-    /// `max_attempts`, `rejected` or `given_up`; empty if the note about the letter is missing.
+    /// `max_attempts`, `expired`, `rejected` or `given_up`; empty if the letter's note is missing.
     pub reason: String,
     /// Number of deliveries.
     pub attempts: u16,

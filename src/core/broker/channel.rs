@@ -5,12 +5,12 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `delivery`, `limits` | deliver unread messages, or drop them for a policy |
+//! | `delivery`, `limits` | deliver messages, or drop them for a policy |
 //! | `logs`, `merge`, `repair` | follow the topic's logs, read several by id, and handle damage |
 //! | `saved`, `attach` | write the journal, and go on after a start or a move |
 //! | `order`, `throttling` | apply `in_order`, `max_rate` and `max_in_flight` |
 //! | `dead_letters`, `isolation` | set messages aside, and find the job that crashes a worker |
-//! | `leases`, `long_jobs` | keep running jobs with their workers, and tell the replicas of them |
+//! | `leases` | keeps running jobs with their workers |
 //! | `listening` | calls credits from other nodes |
 //! | `job_changes` | retries and cancels jobs |
 //!
@@ -27,7 +27,6 @@ mod leases;
 mod limits;
 mod listening;
 mod logs;
-mod long_jobs;
 mod merge;
 mod order;
 mod repair;
@@ -128,8 +127,6 @@ pub struct Channel {
     consumers: Consumers,
     /// The states of leases that other nodes do not know yet.
     lease_reports: Vec<JobLease>,
-    /// The replicas may not know of the deliveries that have begun since then.
-    unreported_since: Option<Moment>,
     is_paused: bool,
     /// Whether the deliveries are suspended for an export. Unlike a pause, this is not saved.
     is_suspended: bool,
@@ -162,7 +159,6 @@ impl Channel {
             unread_letters: BTreeMap::new(),
             consumers: Consumers::default(),
             lease_reports: Vec::new(),
-            unreported_since: None,
             is_paused: false,
             is_suspended: false,
             is_dirty: true,
@@ -418,7 +414,6 @@ impl Channel {
             self.wake_for(ready, wakes);
         }
         self.expire_throttle(now, wakes);
-        self.next_due = self.next_due.min(self.report_long_jobs(now));
         self.next_due = self.next_due.min(self.widen_searches(now, wakes));
     }
 
@@ -539,7 +534,6 @@ impl Channel {
         if !self.has_throttle() {
             self.next_due = self.consumers.next_lease_deadline();
         }
-        self.unreported_since = None;
         self.is_dirty = true;
         self.consumers.listeners().search(0, wakes);
         self.consumers.forget_in_flight(wakes);

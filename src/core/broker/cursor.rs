@@ -515,6 +515,11 @@ impl ChannelCursors {
         self.own.unread().and(self.waiting)
     }
 
+    /// Whether a replay has brought this message back.
+    pub(crate) fn is_replayed(&self, message: &PendingMessage) -> bool {
+        self.get(message.log_id).is_some_and(|cursor| message.position < cursor.new_from)
+    }
+
     /// Whether a replay has unread messages.
     pub(crate) const fn has_replay(&self) -> bool {
         self.replays > 0 || self.own.is_replaying()

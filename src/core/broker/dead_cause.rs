@@ -13,6 +13,8 @@ pub enum DeadReason {
     GivenUp,
     /// A worker has rejected it.
     Rejected,
+    /// It has outlived its `message_ttl` after a failure, or after its return.
+    Expired,
 }
 
 impl DeadReason {
@@ -22,6 +24,7 @@ impl DeadReason {
             Self::MaxAttempts => "max_attempts",
             Self::GivenUp => "given_up",
             Self::Rejected => "rejected",
+            Self::Expired => "expired",
         }
     }
 }

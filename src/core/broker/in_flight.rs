@@ -61,8 +61,7 @@ pub(crate) enum Turn {
     /// The message does not have the turn, and is pending only because the channel has read ahead
     /// past it.
     Passed,
-    /// As `Passed`, but the message is not replayed. So it counts towards the limits of policies,
-    /// and may expire.
+    /// As `Passed`, but the message is not replayed. So it counts towards the limits of policies.
     Fresh,
 }
 
@@ -213,14 +212,6 @@ impl InFlight {
     /// All entries, in no particular order.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &InFlightEntry> {
         self.entries.values()
-    }
-
-    /// The ids of the messages that were delivered within a time, ascending.
-    pub(crate) fn delivered_in(&self, time: &std::ops::Range<Moment>) -> Vec<u64> {
-        let within = self.entries.values().filter(|entry| time.contains(&entry.delivered_at));
-        let mut ids = Vec::from_iter(within.map(|entry| entry.pending.id));
-        ids.sort_unstable();
-        ids
     }
 
     /// Applies `change` to every message.

@@ -1,7 +1,7 @@
 //! What a channel knows about a message that has run, and what the end of a delivery does to that.
 //!
-//! A record is finished, has a [`Job`], or is new. Limits drop only new records. So a message keeps
-//! its job on every node, even if its only attempt was interrupted and does not count.
+//! A record is finished, has a [`Job`], or is new. Whether it may be dropped does not depend on its
+//! job, so a lost job costs only an early or an extra run.
 
 use std::time::Duration;
 

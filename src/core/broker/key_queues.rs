@@ -251,7 +251,7 @@ impl KeyQueues {
     pub(crate) fn take_first(
         &mut self,
         key: u32,
-        is_taken: impl Fn(&PendingMessage) -> bool,
+        is_taken: impl FnOnce(&PendingMessage) -> bool,
     ) -> Option<PendingMessage> {
         let pending = self.change(key, |queue| queue.waiting.pop_front_if(|it| is_taken(it)))??;
         self.forget(&pending);

@@ -151,9 +151,10 @@ impl Policies {
 
     /// Whether any channel can have dead letters.
     pub fn has_dead_letters(&self) -> bool {
-        self.0
-            .iter()
-            .any(|policy| policy.rules.max_attempts.is_some() || policy.rules.in_order.is_some())
+        let mut rules = self.0.iter().map(|policy| &policy.rules);
+        rules.any(|it| {
+            it.max_attempts.is_some() || it.in_order.is_some() || it.message_ttl.is_some()
+        })
     }
 
     /// Whether any topic can have chapters, for its replicas or for its retention.
@@ -197,12 +198,6 @@ impl Policies {
     pub fn has_homes(&self) -> bool {
         let mut rules = self.0.iter().map(|policy| &policy.rules);
         rules.any(|it| it.once.is_some() || it.in_order == Some(true) || it.throttles())
-    }
-
-    /// Whether `message_ttl` or `drop_oldest` may drop messages of a topic, in any channel.
-    pub fn may_drop(&self, topic: &str) -> bool {
-        let mut rules = self.0.iter().filter(|it| it.topic.fits(topic)).map(|it| &it.rules);
-        rules.any(Rules::drops)
     }
 
     /// Whether a topic, or a channel that it may get, has a limit or a `message_ttl`.

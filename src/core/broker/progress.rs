@@ -57,12 +57,7 @@ impl FoundRecords {
             let unread = Ranges::from_iter([(start.seq, end.seq)]);
             let mut wanted = unread.without(finished);
             // No channel reads a compacted chapter in order, so all its messages are pending.
-            if mutant!(FailoverSparesOlderJobs) {
-                let last_finished = finished.iter().last().map_or(0, |(from, _)| from);
-                wanted = wanted.without(&Ranges::from_iter([(last_finished, u64::MAX)]));
-                let jobs = known.prior_attempts.get(name).into_iter().flat_map(BTreeMap::keys);
-                wanted.union(&jobs.map(|&seq| (seq, seq + 1)).collect());
-            } else if !known.is_compacted() {
+            if !known.is_compacted() {
                 let jobs = known.prior_attempts.get(name).into_iter().flat_map(BTreeMap::keys);
                 let is_wanted = |seq: &&u64| wanted.contains(**seq);
                 wanted = jobs.filter(is_wanted).map(|&seq| (seq, seq + 1)).collect();

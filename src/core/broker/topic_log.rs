@@ -240,21 +240,21 @@ impl<D: Disk> TopicLogs<D> {
         pending: &PendingMessage,
         visit: &mut dyn FnMut(&[u8]),
     ) -> io::Result<bool> {
-        self.body_and_id_of(pending, &mut |body, _| visit(body))
+        self.record_of(pending, &mut |body, _| visit(body))
     }
 
-    /// The same with the message's dedup id.
-    pub(crate) fn body_and_id_of(
+    /// The same with the message's record, unless its body is in memory.
+    pub(crate) fn record_of(
         &mut self,
         pending: &PendingMessage,
-        visit: &mut impl FnMut(&[u8], Option<u128>),
+        visit: &mut impl FnMut(&[u8], Option<&Record<'_>>),
     ) -> io::Result<bool> {
         if let Some(body) = &pending.body {
             visit(body, None);
             return Ok(true);
         }
         let Some(log) = self.get_mut(pending.log_id) else { return Ok(false) };
-        log.records.read_one(pending.position, &mut |record| visit(record.body, record.keys().id))
+        log.records.read_one(pending.position, &mut |record| visit(record.body, Some(&record)))
     }
 
     /// Reads a pending message, without its delay, so that it can be appended to another log.

@@ -414,7 +414,7 @@ impl<H: Host> Executor<'_, H> {
                 return Ok(if export.has_advanced() { Written::Skip } else { Written::Nothing });
             }
             // The journal forgets these attempts with the originals. After a crash, a failed job
-            // would otherwise look undelivered, so that it runs early or expires.
+            // would otherwise run early.
             if !prior_attempts.is_empty() {
                 let attempts = ProgressWrite::whole(chapter.name(), &prior_attempts);
                 attempts.write_to(&host.chapter_disk(chapter)?, true)?;

@@ -111,8 +111,6 @@ impl<H: Host> Executor<'_, H> {
             locked.changes.retain(|topic, _| policies.needs_home(topic));
             locked.policies = Some(Arc::clone(&policies));
         }
-        let limits = Arc::clone(&policies);
-        self.host().replicator().set_dropping_topics(move |topic| limits.may_drop(topic));
         let policy = if policies.has_homes() {
             HomePolicy::new(move |topic| purpose_of_home(&policies, topic))
         } else {

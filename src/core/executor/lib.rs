@@ -60,7 +60,6 @@ mod places;
 mod postponed_frees;
 mod progress;
 mod publish;
-mod remaining;
 mod repair;
 mod repeats;
 mod salvage;

@@ -54,7 +54,9 @@ impl<H: Host> Executor<'_, H> {
                 io::Error::new(error.kind(), format!("topic {}: {error}", topic.name()))
             })?;
         }
-        self.load_remaining_nodes()?;
+        if host.small_files().read(SmallFile::RemainingNodes)?.is_some() {
+            host.small_files().remove(SmallFile::RemainingNodes);
+        }
         let chapters = host.chapters()?;
         let mut has_chapters = false;
         let in_chapter = |chapter: &Chapter, error: io::Error| {
@@ -249,7 +251,6 @@ impl<H: Host> Executor<'_, H> {
 
     /// Writes the present time to a file, in Unix seconds, for the next start.
     pub fn note_alive(self) {
-        self.save_remaining_nodes();
         // The next start must recognise stale replicas again.
         if self.host().replicator().has_stale_replicas() {
             return;

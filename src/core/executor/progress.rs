@@ -38,7 +38,6 @@ impl<H: Host> Executor<'_, H> {
         for topic in self.places().topics() {
             self.change(&topic, |_, _, _| ());
         }
-        self.save_remaining_nodes();
         let saves = self.host().replicator().last_saves();
         for save in saves {
             self.queue_bookkeeping(save);

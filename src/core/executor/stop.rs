@@ -309,7 +309,6 @@ impl Stop {
                 return StopStep::WaitUntil(now + POLL_PERIOD);
             }
             executor.end_leases();
-            executor.host().replicator().note_remaining_nodes();
             executor.host().wake_driver();
             self.phase = Phase::Reporting { until: now + REPORT_TIME_MAX };
         }

@@ -405,14 +405,12 @@ mutants! {
         "cancelled and deferred jobs count towards max_bytes, so that good jobs are dropped",
     W09 ReplaysCompactedCopies Everything
         "a replay delivers the copies in a compacted chapter, once that has moved to another node",
-    W10 FailoverSparesOlderJobs Everything
-        "after a move, the jobs before a cancelled one no longer expire",
     W11 LeaseMatchesAnyTimestamp Everything
         "the answer to a lease finishes another node's job with the same id",
     W12 ReplacedHomeConfirms Everything
         "a home that has stood still confirms the cancellation of a job that its successor has run",
-    W13 FailsOverBeforeLaterStoppedNodes Everything
-        "a node that has stopped first starts first, and drops the jobs that have run in between",
+    W14 DropsExpiredFailedJob Everything
+        "a job that has failed, or a returned letter, expires without becoming a dead letter",
 
     F01 ViewDropsSharedChannel Fleet
         "a channel leaves /lookup when one of its nodes deletes it, although others have it",

@@ -46,7 +46,6 @@
 //! | `replicate` | sending records to other nodes |
 //! | `attempts` | sending and storing the attempts and delays of unfinished messages |
 //! | `failover` | which node is the primary of a chapter |
-//! | `remaining` | waiting for the nodes that have stopped after this one |
 //! | `primary` | which nodes have replicas of it, and when it is forgotten |
 //! | `handover` | making another node the primary, once consumers have answered |
 //! | `home` | the one node that stores and delivers a topic with `in_order` or `once` |

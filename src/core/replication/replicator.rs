@@ -50,7 +50,6 @@ mod primary;
 pub(crate) mod publish;
 mod rebuilt;
 pub(crate) mod receive;
-mod remaining;
 #[cfg(test)]
 mod removal_tests;
 pub(crate) mod repair;
@@ -91,7 +90,6 @@ use self::output_queue::OutputQueue;
 use self::partners::Partners;
 use self::placement::Placement;
 use self::rebuilt::Rebuilds;
-use self::remaining::RemainingNodes;
 use self::replica::{Joined, Replica, Role};
 use self::replica_map::ReplicaMap;
 use self::replicate::RateLimiter;
@@ -115,7 +113,6 @@ pub struct Replicator {
     nodes: KnownNodes,
     absences: Absences,
     rebuilds: Rebuilds,
-    remaining: RemainingNodes,
     /// Until when this node may replace another one, because it has started on an empty disk.
     new_until: Option<Moment>,
     /// The nodes that have had a stream to this one until then. None of them is its predecessor.
@@ -191,7 +188,6 @@ impl Replicator {
             nodes,
             absences: Absences::default(),
             rebuilds: Rebuilds::default(),
-            remaining: RemainingNodes::default(),
             new_until: None,
             met_while_new: BTreeSet::new(),
             confirmed_entry: None,
@@ -409,10 +405,6 @@ impl Replicator {
         self.liveness.stream_opened(now, node, epoch);
         self.absences.end(node);
         self.rebuilds.note_running(node);
-        // By now the remaining nodes may be those of the next start, which must still wait.
-        if self.leaving != Leaving::Stops {
-            self.remaining.note_reached(node, epoch);
-        }
         self.note_running(node, epoch);
 
         self.announce_revision(node);

@@ -2,7 +2,7 @@
 //!
 //! The replicas know what is finished and what has run. The journal may know more, if this node has
 //! delivered the log before. Each message that has run becomes pending, and the cursor goes to the
-//! first new record. All others stay unread, so limits apply to them.
+//! first new record. All others stay unread.
 
 use grapevine_storage::{Attempt, Disk, Log, LogId, Position, PriorAttempts, Ranges, SavedMessage};
 
@@ -66,7 +66,7 @@ impl Channel {
         let counts_anew = !passed.is_empty() || saved.next < log.start();
         let mut pending_ahead = 0;
         let mut unfinished = log.skipped();
-        for mut message in self.merged(pending, records) {
+        for mut message in merged(pending, records) {
             let seq = message.saved.position.seq;
             unfinished.insert(seq, seq + 1);
             if !is_in(log, &message.saved) || finished.contains(seq) {
@@ -122,23 +122,6 @@ impl Channel {
         }
     }
 
-    /// The messages of the journal and of the log, each once, in the order of the log.
-    fn merged(&self, journal: Vec<SavedMessage>, records: Vec<SavedMessage>) -> Vec<Unfinished> {
-        let of_journal = journal.into_iter().map(|saved| self.of_journal(saved));
-        let of_log = records.into_iter().map(|saved| Unfinished { saved, has_run: false });
-        let mut all = Vec::from_iter(of_journal.chain(of_log));
-        all.sort_by_key(|it| (it.saved.position, std::cmp::Reverse(it.saved.attempts)));
-        all.dedup_by_key(|it| it.saved.position);
-        all
-    }
-
-    fn of_journal(&self, saved: SavedMessage) -> Unfinished {
-        // An interrupted last attempt does not count, so a job may have none. Only `in_order` makes
-        // other messages pending that have no delay.
-        let was_interrupted = saved.deliver_at == 0 && !self.is_ordered();
-        Unfinished { saved, has_run: saved.attempts > 0 || was_interrupted }
-    }
-
     /// Makes the deferred publishes pending that are not among the `unfinished` records yet.
     fn add_lacking_deferred<'a>(
         &mut self,
@@ -178,7 +161,7 @@ impl Channel {
         }
 
         let saved = SavedMessage { log_id, position, id, attempts: 0, timestamp, deliver_at: 0 };
-        let mut message = Unfinished { saved, has_run: false };
+        let mut message = Unfinished::from(saved);
         message.add_attempt(attempt, now);
         self.take_in(&message, now);
         self.is_dirty = true;
@@ -186,7 +169,7 @@ impl Channel {
 
     /// Makes a message of the journal pending again.
     pub(super) fn take_in_saved(&mut self, saved: SavedMessage, now: Now) {
-        self.take_in(&self.of_journal(saved), now);
+        self.take_in(&Unfinished::from(saved), now);
     }
 
     fn take_in(&mut self, Unfinished { saved, has_run }: &Unfinished, now: Now) {
@@ -198,6 +181,20 @@ impl Channel {
         // Later messages of its key may pass a delayed publish, but not a job that has failed.
         let turn = if *has_run { Turn::Has } else { Turn::Waits };
         self.defer(PendingMessage { turn, ..pending }, now.due(saved.deliver_at, saved.timestamp));
+    }
+}
+
+/// The messages of the journal and of the log, each once, in the order of the log.
+fn merged(journal: Vec<SavedMessage>, records: Vec<SavedMessage>) -> Vec<Unfinished> {
+    let mut all = Vec::from_iter(journal.into_iter().chain(records).map(Unfinished::from));
+    all.sort_by_key(|it| (it.saved.position, std::cmp::Reverse(it.saved.attempts)));
+    all.dedup_by_key(|it| it.saved.position);
+    all
+}
+
+impl From<SavedMessage> for Unfinished {
+    fn from(saved: SavedMessage) -> Self {
+        Self { saved, has_run: saved.attempts > 0 }
     }
 }
 

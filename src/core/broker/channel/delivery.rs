@@ -10,11 +10,13 @@ use super::{Channel, CompactedId};
 use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
+use crate::dead_cause::{DeadCause, DeadReason};
 use crate::disk_reads::DiskReads;
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::key_check::KeyCheck;
 use crate::key_queues::KeyQueues;
 use crate::limits::Cut;
+use crate::topic::returned::is_returned;
 use crate::topic_log::TopicLogs;
 use crate::{ConsumerId, Delivery, Locality, PullLimits, Pulled, Wakes};
 
@@ -32,6 +34,8 @@ pub(crate) struct PullSource<'a, D: Disk> {
     pub(crate) logs: &'a mut TopicLogs<D>,
     /// Whether the topic is ephemeral, so that its log cannot be read again.
     pub(crate) keeps_bodies: bool,
+    /// Whether the topic has dead letters, which must not die again.
+    pub(crate) is_dead_topic: bool,
     pub(crate) steps: &'a ClockSteps,
     pub(crate) key_check: &'a KeyCheck,
     pub(crate) reads: &'a mut DiskReads,
@@ -46,6 +50,9 @@ struct Filling<'a> {
     count: u64,
     fresh: u64,
     keeps_bodies: bool,
+    is_dead_topic: bool,
+    /// Judges the age of each message.
+    cut: Cut<'a>,
     /// Whether two messages may have the same id, because they come from two nodes or one is a
     /// compacted copy of the other.
     may_have_duplicate_ids: bool,
@@ -66,7 +73,7 @@ impl Channel {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
-        let PullSource { logs, keeps_bodies, steps, key_check, reads } = source;
+        let PullSource { logs, keeps_bodies, is_dead_topic, steps, key_check, reads } = source;
         self.expire(now, wakes);
         self.review_canaries(wakes);
         self.begin_throttled_pull(consumer, now, wakes);
@@ -84,6 +91,8 @@ impl Channel {
             count: 0,
             fresh: 0,
             keeps_bodies,
+            is_dead_topic,
+            cut: Cut::by_age(self.rules, now, steps),
             may_have_duplicate_ids: logs.has_others(),
             until_id: None,
             key_check,
@@ -91,7 +100,7 @@ impl Channel {
             consumer: &mut taker,
         };
         let result = if self.is_ordered() {
-            filling.fill_in_order(self, logs, steps, deliver)
+            filling.fill_in_order(self, logs, deliver)
         } else {
             filling.fill(self, logs, deliver)
         };
@@ -182,9 +191,6 @@ impl Channel {
     fn start(&mut self, mut pending: PendingMessage, consumer: &mut Consumer, now: Now) -> u16 {
         pending.job = Some(pending.job.unwrap_or_default().delivered());
         let attempts = pending.attempts();
-        if pending.log_id.is_chapter() {
-            self.watch_for_long_job(now);
-        }
         let deadline = self.consumers.delivered(consumer, pending.id, now);
         self.next_due = self.next_due.min(deadline);
         self.pending.add_in_flight(InFlightEntry {
@@ -294,7 +300,6 @@ impl Filling<'_> {
         &mut self,
         channel: &mut Channel,
         logs: &mut TopicLogs<D>,
-        steps: &ClockSteps,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
         if !self.wants_more() || !channel.learn_keys(logs, self.key_check)? {
@@ -310,11 +315,10 @@ impl Filling<'_> {
         }
         // A message that is requeued again and again gets every second pull.
         channel.is_turn_of_new = !channel.is_turn_of_new;
-        let cut = Cut::by_age(channel.rules, self.now, steps);
         let all = self.left;
         self.fill_requeued(channel, logs, (all + u64::from(!channel.is_turn_of_new)) / 2, deliver)?;
         loop {
-            self.fill_free_keys(channel, logs, &cut, deliver)?;
+            self.fill_free_keys(channel, logs, deliver)?;
             let has_read = self.fill_oldest_first(channel, logs, deliver)?;
             // Keys may have waited for the messages that were just read.
             if !has_read || !channel.pending.key_queues().is_some_and(KeyQueues::has_early) {
@@ -330,14 +334,13 @@ impl Filling<'_> {
         &mut self,
         channel: &mut Channel,
         logs: &mut TopicLogs<D>,
-        cut: &Cut<'_>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
         let before = self.count;
         let oldest_unread = channel.oldest_unread_id(logs);
         while self.wants_more()
             && !channel.lacks_older_messages()
-            && channel.give_turn(oldest_unread, cut)
+            && channel.give_turn(oldest_unread)
         {
             channel.is_dirty = true;
             self.redeliver(channel, logs, deliver)?;
@@ -528,36 +531,51 @@ impl Filling<'_> {
             return channel
                 .pass(pending, record.deliver_at == 0 && record.position >= cursor.new_from);
         }
-        self.take(channel, pending, record.body, deliver);
+        let is_replayed = record.position < cursor.new_from;
+        self.take(channel, pending, record.body, Some(record).filter(|_| !is_replayed), deliver);
     }
 
+    /// Each delivery passes here. A message without a `record` never expires.
     fn take(
         &mut self,
         channel: &mut Channel,
         pending: PendingMessage,
         body: &[u8],
+        record: Option<&Record<'_>>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
+        // Its bytes count in any case, so that a pull which delivers nothing ends.
+        self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
         let is_id_in_use = self.may_have_duplicate_ids && channel.is_in_flight(pending.id)
             || channel.has_lease_of_other_job(&pending, self.consumer);
         if is_id_in_use {
-            self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
             return channel.defer_duplicate_id(pending, self.now);
         }
+        if let Some(record) = record.filter(|record| self.cut.has_expired(record)) {
+            return self.end_expired(channel, pending, record);
+        }
+
         channel.counters.deliveries[self.consumer.locality() as usize] += 1;
         if self.consumer.samples_out() {
-            channel.pending.updates.finish_one(&pending);
-            // Its bytes count too, so that a pull that drops every message ends.
-            self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
-            return;
+            return channel.pending.updates.finish_one(&pending);
         }
         let timestamp = pending.timestamp;
         let id = pending.id;
         let attempts = channel.start(pending, self.consumer, self.now);
         self.count += 1;
         self.left -= 1;
-        self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
         deliver(Delivery { timestamp, attempts, id, body });
+    }
+
+    /// Drops a message that is too old, unless an operator should see it among the dead letters.
+    #[cold]
+    fn end_expired(&self, channel: &mut Channel, pending: PendingMessage, record: &Record<'_>) {
+        mutant!(DropsExpiredFailedJob, return channel.drop_expired(&pending));
+        if (pending.has_run() || is_returned(record)) && !self.is_dead_topic {
+            channel.set_aside(pending, DeadCause::new(DeadReason::Expired, ""));
+        } else {
+            channel.drop_expired(&pending);
+        }
     }
 
     fn redeliver<D: Disk>(
@@ -579,9 +597,13 @@ impl Filling<'_> {
             return Ok(());
         }
         let is_handed_over = channel.cursors.is_handed_over(pending.log_id);
-        if !is_handed_over
-            && logs.body_of(&pending, &mut |body| self.take_ready(channel, body, deliver))?
-        {
+        let is_replayed = channel.cursors.is_replayed(&pending);
+        let mut take = |body: &[u8], record: Option<&Record<'_>>| {
+            if let Some(pending) = channel.pending.take_ready() {
+                self.take(channel, pending, body, record.filter(|_| !is_replayed), deliver);
+            }
+        };
+        if !is_handed_over && logs.record_of(&pending, &mut take)? {
             return Ok(());
         }
         let Some(pending) = channel.pending.take_ready() else { return Ok(()) };
@@ -597,17 +619,5 @@ impl Filling<'_> {
             channel.pending.updates.finish_one(&pending);
         }
         Ok(())
-    }
-
-    /// Takes the first message that is ready again.
-    fn take_ready(
-        &mut self,
-        channel: &mut Channel,
-        body: &[u8],
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) {
-        if let Some(pending) = channel.pending.take_ready() {
-            self.take(channel, pending, body, deliver);
-        }
     }
 }

@@ -1,4 +1,6 @@
-//! Drops the unread messages of a channel that are beyond its limits, or too old.
+//! Drops the unread and read-ahead messages of a channel that are beyond its limits, or too old.
+//!
+//! That frees their space. The age of all others is judged when they are to be delivered.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -10,7 +12,9 @@ use crate::Rules;
 use crate::clock::{ClockSteps, Now};
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
+use crate::key_queues::KeyQueues;
 use crate::limits::{Cut, Head, Waiting};
+use crate::topic::returned::is_returned;
 use crate::topic_log::TopicLogs;
 
 impl Channel {
@@ -92,6 +96,25 @@ impl Channel {
         Ok(())
     }
 
+    /// Drops the messages in key queues that are too old, and lets every free key advance.
+    pub(crate) fn sweep_key_queues<D: Disk>(&mut self, logs: &mut TopicLogs<D>, cut: &Cut<'_>) {
+        for key in self.pending.key_queues().map(KeyQueues::keys).unwrap_or_default() {
+            while let Some(pending) = self
+                .pending
+                .take_behind(key, |it| !self.cursors.is_replayed(it) && is_dropped(it, logs, cut))
+            {
+                self.drop_expired(&pending);
+            }
+        }
+        self.count_behind();
+    }
+
+    pub(super) fn drop_expired(&mut self, pending: &PendingMessage) {
+        self.pending.updates.finish_one(pending);
+        self.counters.dropped.expired += 1;
+        self.is_dirty = true;
+    }
+
     /// Drops the messages of one log that `cut` selects.
     fn drop_from<D: Disk>(
         &mut self,
@@ -114,7 +137,9 @@ impl Channel {
             let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
                 cut.subtract(cursor.first_new(), record.position);
                 let is_replayed = record.position < first_new;
-                is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
+                // A delayed message does not keep those behind it.
+                let is_delayed = record.deliver_at != 0;
+                is_over = *bytes_left == 0 || !(is_replayed || is_delayed || cut.is_due(&record));
                 if is_over {
                     cursor.oldest = Some(Head::new(cursor.next.seq, &record));
                     return ControlFlow::Break(());
@@ -125,9 +150,8 @@ impl Channel {
                 if self.skips(id, cursor, &record, cut.now) {
                     return ControlFlow::Continue(());
                 }
-                if record.deliver_at != 0 {
-                    // This deferred message is due, and the channel finds it only now. Even in a
-                    // replay it may be unfinished, such as a dead letter that was returned.
+                if is_delayed || is_returned(&record) {
+                    // The channel finds it only now. Its delivery decides what becomes of it.
                     let due = cut.now.due(record.deliver_at, record.timestamp);
                     if !is_replayed {
                         cut.subtract(record.position, record.next);
@@ -149,4 +173,16 @@ impl Channel {
         self.counters.dropped.add(cut.dropped);
         Ok(())
     }
+}
+
+/// Whether a pending message has expired, and is not going to become a dead letter.
+fn is_dropped<D: Disk>(pending: &PendingMessage, logs: &mut TopicLogs<D>, cut: &Cut<'_>) -> bool {
+    let mut is_dropped = false;
+    if !pending.has_run() && cut.may_be_expired(pending.stamp()) {
+        // If its record cannot be read, a message stays. Its delivery reports the error.
+        let _ = logs.record_of(pending, &mut |_, record| {
+            is_dropped = record.is_some_and(|it| cut.has_expired(it) && !is_returned(it));
+        });
+    }
+    is_dropped
 }

@@ -6,11 +6,10 @@ use std::sync::atomic::Ordering;
 use grapevine_storage::{Disk, LogId, Record};
 
 use super::Channel;
-use crate::clock::Now;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_check::KeyCheck;
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
-use crate::limits::{Cut, Waiting};
+use crate::limits::Waiting;
 use crate::pending_messages::Slot;
 use crate::throttle::Throttle;
 use crate::topic_log::TopicLogs;
@@ -252,22 +251,9 @@ impl Channel {
             let PendingMessage { key, bytes, .. } = PendingMessage::new(pending.log_id, &record);
             pending.key = key;
             pending.bytes = bytes;
-            // The journal has a message that was read ahead just like an interrupted one. But only
-            // the first of a key can have run.
-            let is_behind = self.pending.key_queues().is_some_and(|it| it.is_busy(key));
-            if is_behind && pending.attempts() == 0 && pending.log_id == LogId::OWN {
-                pending.job = None;
-            }
             if !pending.has_run() && record.deliver_at == 0 {
-                // A compacted log also has dead letters that were returned, and these do not
-                // expire. Neither does a replay.
-                let cursor = self.cursors.get(pending.log_id);
-                let is_replayed = cursor.is_some_and(|it| pending.position < it.new_from);
-                pending.turn = if pending.log_id.is_compacted() || is_replayed {
-                    Turn::Passed
-                } else {
-                    Turn::Fresh
-                };
+                let counts = !pending.log_id.is_compacted() && !self.cursors.is_replayed(&pending);
+                pending.turn = if counts { Turn::Fresh } else { Turn::Passed };
             }
             if key_check.is_outdated(&record) {
                 self.pending.merge_queues_until(pending.id);
@@ -300,47 +286,12 @@ impl Channel {
         Ok(true)
     }
 
-    /// Makes the first message of a free key ready. Returns whether there was one. Messages that
-    /// are too old by `cut` are dropped instead.
-    pub(super) fn give_turn(&mut self, oldest_unread: u64, cut: &Cut<'_>) -> bool {
-        let cursors = &self.cursors;
-        let mut expired = Vec::new();
-        let has_given = self.pending.give_turn(oldest_unread, |pending| {
+    /// Makes the first message of a free key ready. Returns whether there was one.
+    pub(super) fn give_turn(&mut self, oldest_unread: u64) -> bool {
+        self.pending.give_turn(oldest_unread, |pending| {
             // A deferred publish must not overtake older messages that are not read yet.
-            let is_ahead = cursors
-                .get(pending.log_id)
-                .is_some_and(|it| pending.position >= it.next && it.has_unread());
-            let is_expired = is_expired(pending, cut);
-            if is_expired {
-                expired.push(pending.key);
-            }
-            !is_ahead && !is_expired
-        });
-        for key in expired {
-            self.drop_expired(key, cut);
-        }
-        has_given
+            let cursor = self.cursors.get(pending.log_id);
+            !cursor.is_some_and(|it| pending.position >= it.next && it.has_unread())
+        })
     }
-
-    fn drop_expired(&mut self, key: u32, cut: &Cut<'_>) {
-        while let Some(pending) = self.pending.take_behind(key, |pending| is_expired(pending, cut))
-        {
-            self.pending.updates.finish_one(&pending);
-            self.counters.dropped.expired += 1;
-            self.is_dirty = true;
-        }
-    }
-
-    /// Drops the messages in key queues that are too old, and lets every free key advance.
-    pub(crate) fn sweep_key_queues(&mut self, now: Now, settings: &Settings) {
-        let cut = Cut::by_age(self.rules, now, &settings.clock_steps);
-        for key in self.pending.key_queues().map(KeyQueues::keys).unwrap_or_default() {
-            self.drop_expired(key, &cut);
-        }
-        self.count_behind();
-    }
-}
-
-fn is_expired(pending: &PendingMessage, cut: &Cut<'_>) -> bool {
-    pending.turn == Turn::Fresh && cut.is_expired(pending.stamp())
 }

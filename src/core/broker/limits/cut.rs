@@ -5,6 +5,7 @@ use grapevine_storage::{Position, Record};
 use super::{Dropped, Waiting};
 use crate::clock::{ClockSteps, Now, Stamp};
 use crate::policy::{Overflow, Rules};
+use crate::topic::returned::stamp_of_entry;
 
 /// The first waiting message of a queue. It is cached because each publish and pull checks its age.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +29,7 @@ pub(crate) struct Cut<'a> {
     excess_bytes: u64,
     /// Messages above this id stay for now, because another log has older ones.
     until_id: u64,
-    /// Messages published before this time are too old.
+    /// Messages that have entered the queue before this time are too old.
     expired_before: i64,
     pub(crate) now: Now,
     steps: &'a ClockSteps,
@@ -71,22 +72,36 @@ impl<'a> Cut<'a> {
 
     /// Whether messages of a queue that begins at `next` may be too old. Reads no message.
     pub(crate) fn may_expire(&self, next: Position, oldest: Option<Head>) -> bool {
-        let is_young = |head: Head| head.seq == next.seq && !self.is_expired(head.stamp);
+        let is_young = |head: Head| head.seq == next.seq && !self.may_be_expired(head.stamp);
         self.expired_before > i64::MIN && !oldest.is_some_and(is_young)
     }
 
-    pub(crate) fn is_expired(&self, stamp: Stamp) -> bool {
+    /// Whether a message was published too long ago. Only its record tells if it has expired.
+    pub(crate) fn may_be_expired(&self, stamp: Stamp) -> bool {
         self.expired_before > i64::MIN
             && self.steps.published(stamp, self.now) < self.expired_before
     }
 
+    /// Whether the TTL has passed since a message entered its queue: since its publish, the end of
+    /// its own delay, its death, or its return from the dead letters.
+    #[inline] // for each delivery
+    pub(crate) fn has_expired(&self, record: &Record<'_>) -> bool {
+        // Release 0.5.0 has marked a returned letter in this way, without the time of its return.
+        if self.expired_before == i64::MIN || record.deliver_at == record.timestamp {
+            return false;
+        }
+        let delay = record.deliver_at.saturating_sub(record.timestamp).max(0);
+        let entered_at = self.steps.published(stamp_of_entry(record), self.now);
+        entered_at.saturating_add(delay) < self.expired_before
+    }
+
     pub(crate) fn is_due(&self, record: &Record<'_>) -> bool {
         mutant!(DropsAllWhenFull, return true);
-        self.is_too_long() && record.id <= self.until_id || self.is_expired(Stamp::of(record))
+        self.is_too_long() && record.id <= self.until_id || self.has_expired(record)
     }
 
     pub(crate) fn count(&mut self, record: &Record<'_>) {
-        if self.is_expired(Stamp::of(record)) {
+        if self.has_expired(record) {
             self.dropped.expired += 1;
         } else {
             self.dropped.overflow += 1;

@@ -114,7 +114,7 @@ impl PendingMessages {
     pub(crate) fn take_behind(
         &mut self,
         key: u32,
-        is_taken: impl Fn(&PendingMessage) -> bool,
+        is_taken: impl FnOnce(&PendingMessage) -> bool,
     ) -> Option<PendingMessage> {
         let pending = self.key_queues.as_mut()?.take_first(key, is_taken)?;
         Some(self.left(pending))

@@ -5,7 +5,7 @@ use std::io;
 use grapevine_storage::Disk;
 
 use crate::channel::PullSource;
-use crate::{ConsumerId, DiskReads, Listener, Now, Topic, Wakes};
+use crate::{ConsumerId, DEAD_SUFFIX, DiskReads, Listener, Now, Topic, Wakes};
 
 /// A message on its way to a consumer.
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +110,7 @@ impl<D: Disk> Topic<D> {
         let source = PullSource {
             logs: &mut self.logs,
             keeps_bodies,
+            is_dead_topic: self.name.ends_with(DEAD_SUFFIX),
             steps: &self.settings.clock_steps,
             key_check: self.keys.check(),
             reads,

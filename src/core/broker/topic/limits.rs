@@ -1,6 +1,6 @@
 //! The limits of queues, which refuse publishes or drop old messages.
 //!
-//! A queue is a channel or the backlog of a topic. Limits count and drop only messages that no
+//! A queue is a channel or the backlog of a topic. Its size counts only the messages that no
 //! consumer has had and no channel has deferred. Replayed messages do not count either. A replay
 //! ends early if new messages fill the queue, because the oldest messages are dropped first.
 //! `gathered` has the exception for a backlog that a home has received.

@@ -21,6 +21,7 @@ use std::sync::atomic::AtomicU64;
 
 use grapevine_storage::{ChapterName, Disk};
 
+use crate::limits::Cut;
 use crate::topic_log::TopicLogs;
 use crate::{Channel, KeyExtractor, Named, Now, Policy, Topic, Wakes};
 
@@ -140,7 +141,8 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn sweep_key_queues(&mut self, now: Now) {
         for (name, channel) in &mut self.channels {
             if channel.is_ordered() {
-                channel.sweep_key_queues(now, &self.settings);
+                let cut = Cut::by_age(*channel.rules(), now, &self.settings.clock_steps);
+                channel.sweep_key_queues(&mut self.logs, &cut);
             }
             if channel.has_free_key() || channel.has_outdated_canaries() {
                 self.freed.push(name.clone());

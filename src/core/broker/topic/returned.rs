@@ -1,7 +1,7 @@
-//! When a dead letter was returned to its channel.
+//! When a letter has died, or was returned to its channel.
 //!
-//! A returned letter keeps the time of its first publish. A request to drop older messages is not
-//! about it, if the request was made before its return and only arrives late.
+//! Its record keeps the time of the first publish. But its age counts from its death or its return.
+//! Nor is an earlier request to drop older messages about it, if that request only arrives late.
 
 use std::collections::BTreeSet;
 
@@ -16,17 +16,29 @@ use crate::{IdSource, Topic};
 /// The field of a record's origin that has the wall time of the return, in nanoseconds.
 const RETURNED_AT: &str = "returned_at";
 
+/// The same for the time of a dead letter's death.
+const DIED: &str = "died";
+
 /// The origin for the record of a letter that is returned at this wall time.
 pub fn origin_of_return(wall: i64) -> Vec<u8> {
     json!({ RETURNED_AT: wall }).to_string().into_bytes()
 }
 
-/// The id of a record, and when it has entered its channel.
+/// The id of a record, and when it has entered its topic or returned to it.
 pub(crate) fn stamp_of_entry(record: &Record<'_>) -> Stamp {
-    let origin = Some(record.origin).filter(|origin| !origin.is_empty());
-    let origin = origin.and_then(|origin| serde_json::from_slice::<Value>(origin).ok());
-    let returned_at = origin.and_then(|origin| origin.get(RETURNED_AT)?.as_i64());
-    Stamp { id: record.id, timestamp: returned_at.unwrap_or(record.timestamp) }
+    let entered_at = time_in_origin(record, &[RETURNED_AT, DIED]);
+    Stamp { id: record.id, timestamp: entered_at.unwrap_or(record.timestamp) }
+}
+
+/// Whether a record is that of a returned letter.
+pub(crate) fn is_returned(record: &Record<'_>) -> bool {
+    time_in_origin(record, &[RETURNED_AT]).is_some()
+}
+
+fn time_in_origin(record: &Record<'_>, fields: &[&str]) -> Option<i64> {
+    let origin = Some(record.origin).filter(|origin| !origin.is_empty())?;
+    let origin = serde_json::from_slice::<Value>(origin).ok()?;
+    fields.iter().find_map(|field| origin.get(field)?.as_i64())
 }
 
 impl<D: Disk> Topic<D> {

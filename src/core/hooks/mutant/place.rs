@@ -115,12 +115,8 @@ impl Mutant {
         let overrides: &[&str] = match self {
             Self::CancelledBytesCount
             | Self::ReplaysCompactedCopies
-            | Self::FailoverSparesOlderJobs
             | Self::LeaseMatchesAnyTimestamp => &[MANY_OPERATIONS],
             Self::ReplacedHomeConfirms => &[MANY_OPERATIONS, "run.variant=freezes"],
-            Self::FailsOverBeforeLaterStoppedNodes => {
-                &["run.variant=planned", "broker.requeue=0.5", "broker.operations=0.1"]
-            }
             _ => &[],
         };
         at("everything", overrides)

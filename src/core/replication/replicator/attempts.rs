@@ -2,8 +2,7 @@
 //! their attempts and delays.
 //!
 //! Each node stores them in the chapter's file `progress`, in the background and at a clean stop.
-//! Without them, a job has too few attempts and comes before its time. A limit would even drop it,
-//! as one that has never been delivered.
+//! Without them, a job has too few attempts and comes before its time.
 //!
 //! Replicas learn of an attempt a moment late. If the primary fails just then, the job is retried
 //! early, and counts that attempt again.

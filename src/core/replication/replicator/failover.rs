@@ -176,10 +176,8 @@ impl Replicator {
     /// outdated. Returns whether it did.
     fn take_over(&mut self, now: Moment, chapter: &Chapter) -> bool {
         if self.is_leftover(chapter, &self.replicas[chapter]) {
+            decision!(self.me, "chapter {chapter}: waits for the node that it was handed to");
             self.replicas[chapter].set_stale(true);
-            return false;
-        }
-        if self.awaits_remaining_node(chapter) {
             return false;
         }
         self.begin_term(now, chapter, "its primary is gone");

@@ -45,7 +45,7 @@ pub enum SmallFile {
     PolicyFileText,
     /// The cluster's settings that have changed since their own files were written.
     RecentSettings,
-    /// The nodes that went on running when this one stopped.
+    /// Only release 0.6.0 writes this, and a start removes it.
     RemainingNodes,
     /// The replication factors that operators have set.
     ReplicationFactors,

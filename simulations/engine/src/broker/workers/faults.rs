@@ -170,6 +170,10 @@ impl WorkerLedger {
         self.faults.add(now, lasts);
     }
 
+    pub(crate) const fn is_in_outage(&self) -> bool {
+        self.faults.is_in_outage()
+    }
+
     pub(crate) fn note_end(&mut self, now: u64) {
         self.faults.add_end(now);
     }

@@ -105,7 +105,7 @@ impl World<'_> {
         }
         let me = self.nodes[index].id;
         let has_cluster_requests = b.plan.cluster_requests > 0.0 || b.workers.is_some();
-        let has_full_restarts = b.workers.is_some();
+        let is_in_outage = b.workers.as_ref().is_some_and(|workers| workers.is_in_outage());
         let now = self.broker_now(index);
         let delivers_old_replicas = self.on_machine(b, index, |machine| {
             // Requests to the cluster end their own pauses, once these are checked.
@@ -118,7 +118,7 @@ impl World<'_> {
                 }
             }
             // The operator is about to start the late node, and so does not give anything up.
-            if has_full_restarts && machine.replicator().remaining_nodes().next().is_some() {
+            if is_in_outage {
                 return false;
             }
             let reports = machine.replicator().report();

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Disk, LogId, Position};
+use grapevine_storage::{Disk, LogId, Position, Record};
 
 use super::matches::{Match, Matches, Place, SearchFilter};
 use super::span::{STEP_BYTES_MAX, Span};
@@ -328,19 +328,19 @@ impl Search {
             bytes += PENDING_READ_BYTES;
             let is_there = pending.body.is_some() || self.is_same_log(topic, pending.log_id);
             let needs_record = self.matches.need_records();
-            let mut offer = |body: &[u8], dedup_id| {
+            let mut offer = |body: &[u8], record: Option<&Record<'_>>| {
                 bytes += body.len();
                 let seen = Seen::of(pending.id, pending.timestamp);
                 let seen = Seen { attempts: pending.attempts(), due, consumer, ..seen };
                 let place = Place::Pending(slot);
                 let found = Match { state, seen, location: pending.location(), place };
-                self.matches.offer(found, body, dedup_id);
+                self.matches.offer(found, body, record.and_then(|it| it.keys().id));
             };
             if is_there && !needs_record {
                 offer(&[], None);
                 continue;
             }
-            let is_read = is_there && topic.logs.body_and_id_of(&pending, &mut offer)?;
+            let is_read = is_there && topic.logs.record_of(&pending, &mut offer)?;
             if !is_read {
                 self.missed.insert(pending.id);
             }
