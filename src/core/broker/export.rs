@@ -113,7 +113,7 @@ impl Share {
             needed.push(seq);
             if pending.has_run() {
                 let due = channel.pending().due_at(slot).map_or(0, |due| due.wall());
-                prior_attempts.insert(seq, Attempt { attempts: pending.attempts(), due });
+                prior_attempts.insert(seq, Attempt::new(pending.attempts(), due).stamped(None, 0));
             }
         }
         needed.sort_unstable();

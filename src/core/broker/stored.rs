@@ -607,13 +607,11 @@ impl<D: Disk> StoredTopic<D> {
         for (channel, end) in &crate::replay_marks::reopen_replayed(&mut known.channels) {
             let end = if *end < log.end().seq { find_record(&mut log, *end)? } else { log.end() };
             replay_ends.push((channel.clone(), end));
-            // A crash may have kept the beginning of the replay from the journal. But
-            // without replicas, nothing else has the attempts.
-            self.lock().add_saved_attempts(name, channel, &mut known);
+            // A crash may have kept the beginning of the replay from the journal.
             self.lock().forget_position(name, channel);
         }
 
-        self.lock().renumber_compacted(name, &mut known);
+        self.lock().renumber_compacted(name, &known);
         let from = self.lock().search_from(name, &known);
         let mut searched = Searched::new(log, from, &known, now)?;
         let positions = self.lock().saved_positions(name);

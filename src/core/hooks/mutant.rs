@@ -411,6 +411,8 @@ mutants! {
         "a home that has stood still confirms the cancellation of a job that its successor has run",
     W14 DropsExpiredFailedJob Everything
         "a job that has failed, or a returned letter, expires without becoming a dead letter",
+    W15 LongerDelayWins Everything
+        "attempts have no version, so a replica keeps the longer delay after a retry",
 
     F01 ViewDropsSharedChannel Fleet
         "a channel leaves /lookup when one of its nodes deletes it, although others have it",

@@ -73,8 +73,8 @@ pub(crate) enum Payload<'a> {
     Full { end: WireCursor },
     /// The replication factor that an operator has set for the topic.
     FactorSetting { at: u64, node: NodeId, factor: u8 },
-    /// Earlier deliveries of messages that a channel has not finished.
-    Attempts { channel: &'a str, prior_attempts: Vec<WireAttempt> },
+    /// Earlier deliveries without their versions, from and for nodes of revision 12.
+    BareAttempts { channel: &'a str, prior_attempts: Vec<WireAttempt> },
     /// A pause or a deletion of the topic at a single node.
     Setting { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
     /// The last record of the sender's replica.
@@ -136,6 +136,9 @@ pub(crate) enum Payload<'a> {
     SaveRequest(u64),
     /// The answer to that.
     SaveAnswer(SaveAnswer),
+    /// Earlier deliveries of messages that a channel has not finished, each with the term and the
+    /// change of its version.
+    Attempts { channel: &'a str, prior_attempts: Vec<(WireAttempt, u32, u32)> },
 }
 
 /// The content of a [`Payload::SaveAnswer`].
@@ -227,7 +230,7 @@ pub(crate) enum HomeStep {
 }
 
 /// The revision of the frames that this build knows.
-pub(crate) const REVISION: u32 = 12;
+pub(crate) const REVISION: u32 = 13;
 
 /// The revision of release 0.6.0. A node with a lower one is refused.
 pub(crate) const REVISION_MIN: u32 = 12;
@@ -334,7 +337,7 @@ impl From<WireTerm> for Term {
     }
 }
 
-/// An [`Attempt`](grapevine_storage::Attempt) in a frame, with the number of its record.
+/// An [`Attempt`](grapevine_storage::Attempt) in a frame: its record, but not its version.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
 pub(crate) struct WireAttempt {
     pub(crate) seq: u64,

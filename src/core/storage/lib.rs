@@ -62,6 +62,7 @@
 //!   in `tests/it/replication/damage.rs`.
 //! - What earlier builds have stored opens whole: `tests/it/storage/formats.rs`.
 
+mod attempt;
 mod backlog_mark;
 mod backup;
 mod backup_files;
@@ -118,8 +119,9 @@ mod tail;
 mod topic_folders;
 mod waiting;
 
+pub use self::attempt::{Attempt, PriorAttempts};
 pub use self::log::{LogOptions, Mode};
-pub use self::saved::{Attempt, PriorAttempts};
+pub use self::saved::PriorAttempts;
 pub use backlog_mark::{read_backlog_mark, write_backlog_mark};
 pub use backup::{BackupError, MANIFEST_FILE, NewBackup};
 pub use backup_files::BackupFiles;

@@ -1,29 +1,33 @@
 //! The file `progress` of a chapter: the attempts and delays of its unfinished messages.
 //!
 //! ```text
-//! each block    length u32 | "gvpr" | version u32 | chapter | channel | changes | crc32c
-//! each change   seq u64 | is present u8 | attempts u16 | due i64
+//! each block    length u32 | "gvpv" | version u32 | chapter | channel | changes | crc32c
+//! each change   seq u64 | is present u8 | attempts u16 | due i64 | term u32 | change u32
 //! ```
 //! Blocks are appended, and a later change of a record replaces an earlier one. Each block names
 //! its chapter, so that the bytes of another file never count after a power failure.
+//!
+//! In format 5, blocks have "gvpr", and their changes end with the due time.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use grapevine_protocol::ChannelName;
 
+use crate::attempt::{Attempt, PriorAttempts};
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::disk::{Disk, SyncHandle as _, of_file};
 use crate::log_id::ChapterName;
 use crate::rewrite::EIO;
-use crate::saved::{Attempt, PriorAttempts};
 
 /// Has the attempts of a chapter. A chapter in which no message has failed has none.
 pub const PROGRESS_FILE: &str = "progress";
 
-const MAGIC: [u8; 4] = *b"gvpr";
+const MAGIC: [u8; 4] = *b"gvpv";
+const FORMAT_5_MAGIC: [u8; 4] = *b"gvpr";
 const LENGTH_BYTES: usize = 4;
-const CHANGE_BYTES: usize = 19;
+const CHANGE_BYTES: usize = 27;
+const FORMAT_5_CHANGE_BYTES: usize = 19;
 
 /// Most changes in one block. Damage costs the block in which it lies.
 const BLOCK_CHANGES_MAX: usize = 1_000;
@@ -162,9 +166,11 @@ fn encode_block(chapter: ChapterName, channel: &ChannelName, changes: Vec<Change
     block.list(changes.into_iter(), |block, (seq, attempt)| {
         block.u64(seq);
         block.bool(attempt.is_some());
-        let Attempt { attempts, due } = attempt.unwrap_or_default();
+        let Attempt { term, change, attempts, due } = attempt.unwrap_or_default();
         block.u16(attempts);
         block.u64(due.cast_unsigned());
+        block.u32(term);
+        block.u32(change);
     });
     block.seal()
 }
@@ -174,19 +180,25 @@ fn first_block(bytes: &[u8], chapter: ChapterName) -> Option<(ChannelName, Vec<C
     let (length, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
     let length = Some(u32::from_le_bytes(*length) as usize).filter(|it| *it <= BLOCK_BYTES_MAX)?;
     let (block, rest) = rest.split_at_checked(length)?;
-    let mut input = Decoder::sealed(block, MAGIC).ok()?;
+    let has_versions = block.starts_with(&MAGIC);
+    let magic = if has_versions { MAGIC } else { FORMAT_5_MAGIC };
+    let mut input = Decoder::sealed(block, magic).ok()?;
     if input.chapter().ok()? != Some(chapter) {
         return None;
     }
     let channel = ChannelName::new(input.name().ok()?).ok()?;
-    let changes = input.list(CHANGE_BYTES, decode_change).ok()?;
+    let changes = input.list(FORMAT_5_CHANGE_BYTES, |it| decode_change(it, has_versions)).ok()?;
     Some((channel, changes, rest))
 }
 
-fn decode_change(input: &mut Decoder<'_>) -> Result<Change, DecodeError> {
+fn decode_change(input: &mut Decoder<'_>, has_version: bool) -> Result<Change, DecodeError> {
     let seq = input.u64()?;
     let is_present = input.bool()?;
-    let attempt = Attempt { attempts: input.u16()?, due: input.u64()?.cast_signed() };
+    let mut attempt = Attempt::new(input.u16()?, input.u64()?.cast_signed());
+    if has_version {
+        attempt.term = input.u32()?;
+        attempt.change = input.u32()?;
+    }
     Ok((seq, is_present.then_some(attempt)))
 }
 
@@ -202,7 +214,7 @@ mod tests {
     }
 
     fn failed(seqs: std::ops::Range<u64>) -> ChannelAttempts {
-        let attempts = seqs.map(|seq| (seq, Attempt { attempts: 2, due: -(seq as i64) }));
+        let attempts = seqs.map(|seq| (seq, Attempt::new(2, -(seq as i64))));
         [(channel(), attempts.collect())].into()
     }
 
@@ -211,7 +223,7 @@ mod tests {
         let disk = MemoryDisk::default();
         let whole = ProgressWrite::whole(CHAPTER, &failed(0..2));
         whole.write_to(&disk, false).unwrap();
-        let again = Attempt { attempts: 3, due: 9 };
+        let again = Attempt::new(3, 9).stamped(None, 7);
         let mut changes = ProgressWrite::after(CHAPTER, whole.end());
         changes.add(&channel(), [(0, None), (1, Some(again))].into_iter());
         changes.write_to(&disk, true).unwrap();

@@ -204,11 +204,10 @@ impl Unfinished {
         attempts == 0 && deliver_at != 0 && position.seq < end.seq
     }
 
-    /// Takes what the replicas know about this message, unless the journal has a later attempt.
+    /// Takes what the replicas know about this message. It wins against the journal by its version.
     fn add_attempt(&mut self, attempt: Attempt, now: Now) {
-        let own = Attempt { attempts: self.saved.attempts, due: self.saved.deliver_at };
         self.has_run = true;
-        if attempt.is_after(Some(&own)) {
+        if attempt >= Attempt::new(self.saved.attempts, self.saved.deliver_at) {
             self.saved.attempts = attempt.attempts;
             // The end of a delay is not reported to other nodes.
             self.saved.deliver_at = if attempt.due > now.wall { attempt.due } else { 0 };

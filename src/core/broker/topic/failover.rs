@@ -11,8 +11,8 @@ use std::ops::{ControlFlow, Range};
 use grapevine_leases::JobLease;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    Attempt, ChapterName, Disk, Finished, Found, Log, LogId, Position, PriorAttempts, Ranges,
-    Reader, SavedChapter, SavedCursor, SavedMessage,
+    ChapterName, Disk, Finished, Found, Log, LogId, Position, PriorAttempts, Ranges, Reader,
+    SavedChapter, SavedCursor, SavedMessage,
 };
 
 use crate::channel::RestoredLog;
@@ -234,26 +234,6 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Adds the attempts that the journal has for one channel in an inactive chapter to `known`.
-    pub(crate) fn add_saved_attempts(
-        &self,
-        name: ChapterName,
-        channel: &ChannelName,
-        known: &mut KnownChapter,
-    ) {
-        let id = self.chapters.inactive_id(name);
-        let Some(saved) = id.and_then(|id| self.channels.get(channel)?.inactive(id)) else {
-            return;
-        };
-        let prior_attempts = known.prior_attempts.entry(channel.clone()).or_default();
-        for message in saved.pending.iter().filter(|it| it.attempts > 0) {
-            let attempt = Attempt { attempts: message.attempts, due: message.deliver_at };
-            if attempt.is_after(prior_attempts.get(&message.position.seq)) {
-                prior_attempts.insert(message.position.seq, attempt);
-            }
-        }
-    }
-
     /// Forgets the position that the journal has for one channel in an inactive chapter.
     pub(crate) fn forget_position(&mut self, name: ChapterName, channel: &str) {
         if let Some(id) = self.chapters.inactive_id(name)
@@ -265,16 +245,19 @@ impl<D: Disk> Topic<D> {
 
     /// Gives an inactive chapter the id of a compacted log, if it is compacted and has another one.
     /// An export and release 0.5.0 choose the id without a look at its state.
-    pub(crate) fn renumber_compacted(&mut self, name: ChapterName, known: &mut KnownChapter) {
+    pub(crate) fn renumber_compacted(&mut self, name: ChapterName, known: &KnownChapter) {
         let id = self.chapters.inactive_id(name);
         let Some(old) = id.filter(|id| known.is_compacted() && !id.is_compacted()) else { return };
-        for channel in Vec::from_iter(self.channels.keys().cloned()) {
-            self.add_saved_attempts(name, &channel, known);
-            self.forget_position(name, &channel);
-        }
-        if let Some(saved) = self.chapters.remove_inactive(old) {
-            let id = self.next_log_id(Purpose::Compaction);
-            self.chapters.add_inactive(id, saved);
+        let Some(saved) = self.chapters.remove_inactive(old) else { return };
+        let id = self.next_log_id(Purpose::Compaction);
+        self.chapters.add_inactive(id, saved);
+        for channel in self.channels.values_mut() {
+            let Some(mut inactive) = channel.inactive(old).cloned() else { continue };
+            for pending in &mut inactive.pending {
+                pending.log_id = id;
+            }
+            channel.set_inactive(old, None);
+            channel.set_inactive(id, Some(inactive));
         }
     }
 

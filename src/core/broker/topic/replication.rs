@@ -517,7 +517,7 @@ impl Updates {
             self.attempts.push((
                 pending.log_id,
                 pending.position.seq,
-                Attempt { attempts: pending.attempts(), due },
+                Attempt::new(pending.attempts(), due),
             ));
         }
     }

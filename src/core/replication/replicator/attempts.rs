@@ -4,6 +4,7 @@
 //! Each node stores them in the chapter's file `progress`, in the background and at a clean stop.
 //! Without them, a job has too few attempts and comes before its time.
 //!
+//! The primary gives each change a version, so any node merges attempts from any node at any time.
 //! Replicas learn of an attempt a moment late. If the primary fails just then, the job is retried
 //! early, and counts that attempt again.
 
@@ -15,10 +16,9 @@ use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Attempt, ChannelAttempts, PriorAttempts, ProgressWrite};
 
 use super::Replicator;
-use super::replica::Role;
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{FrameError, Payload, WireAttempt};
+use crate::frame::{FrameError, Payload, REVISION_MIN, WireAttempt};
 
 /// Most attempts in one frame. A longer one ends its stream.
 const FRAME_ATTEMPTS_MAX: usize = 1_000;
@@ -35,7 +35,8 @@ impl Replicator {
         if !replica.is_primary() {
             return;
         }
-        let updates = for_wire(&replica.join_attempts(channel, prior_attempts));
+        let stamped = replica.stamp_attempts(channel, prior_attempts);
+        let updates = replica.join_attempts(channel, stamped);
         // Replicas that know no attempts yet get all of them in the next round.
         for node in replica.nodes_with_attempts() {
             self.send_attempts(node, chapter, channel, &updates);
@@ -54,81 +55,77 @@ impl Replicator {
     /// Sends all attempts behind the first records that `to` gets. It may take over before its
     /// answer has come back, or when this node is gone too.
     pub(super) fn send_attempts_to_new_replica(&mut self, to: NodeId, chapter: &Chapter) {
-        let is_due = match self.replicas[chapter].is_primary() {
-            true => self.replicas[chapter].begins_attempts_at(to),
-            // A replica repairs the chapter while its primary is away.
-            false => self.shares_attempts_with(to),
-        };
-        if is_due {
+        if self.replicas[chapter].begins_attempts_at(to) {
             self.send_table(chapter, &[to]);
         }
-    }
-
-    /// Whether this replica sends its attempts to `node`, which merges them with its own.
-    fn shares_attempts_with(&self, node: NodeId) -> bool {
-        mutant!(FailoverGetsNoAttemptsFromReplicas, return false);
-        self.is_connected(node)
     }
 
     /// Sends all attempts to a node that takes a chapter over, before it gets the answer that it
     /// waits for. It may be a home that has had no replica, or may have been away.
     pub(super) fn offer_attempts(&mut self, to: NodeId, chapter: &Chapter) {
-        let takes_them = self.shares_attempts_with(to);
-        let replica = self.replicas.get_mut(chapter).filter(|_| takes_them);
-        if replica.is_some_and(|it| it.begins_offer_of_attempts(to)) {
-            self.send_table(chapter, &[to]);
+        mutant!(FailoverGetsNoAttemptsFromReplicas, return);
+        let term = self.replicas[chapter].term();
+        if term.primary == to && term.number > 0 {
+            self.send_attempts_to_new_replica(to, chapter);
         }
     }
 
     fn send_table(&mut self, chapter: &Chapter, nodes: &[NodeId]) {
-        for channel in Vec::from_iter(self.replicas[chapter].prior_attempts().keys().cloned()) {
-            let all = for_wire(&self.replicas[chapter].prior_attempts()[&channel]);
+        for (channel, all) in self.replicas[chapter].prior_attempts().clone() {
             for &node in nodes {
                 self.send_attempts(node, chapter, &channel, &all);
             }
         }
     }
 
-    fn send_attempts(&mut self, to: NodeId, chapter: &Chapter, channel: &str, all: &[WireAttempt]) {
-        for some in all.chunks(FRAME_ATTEMPTS_MAX) {
-            self.send(to, chapter, Payload::Attempts { channel, prior_attempts: some.to_vec() });
+    fn send_attempts(&mut self, to: NodeId, chapter: &Chapter, channel: &str, all: &PriorAttempts) {
+        let has_versions = self.streams.get(&to).is_some_and(|it| it.revision > REVISION_MIN);
+        let all = all.iter().map(|(&seq, &Attempt { term, change, attempts, due })| {
+            (WireAttempt { seq, attempts, due }, term, change)
+        });
+        for some in Vec::from_iter(all).chunks(FRAME_ATTEMPTS_MAX) {
+            let payload = if has_versions {
+                Payload::Attempts { channel, prior_attempts: some.to_vec() }
+            } else {
+                Payload::BareAttempts {
+                    channel,
+                    prior_attempts: some.iter().map(|it| it.0).collect(),
+                }
+            };
+            self.send(to, chapter, payload);
         }
     }
 
     /// Handles a frame with the attempts of another node.
     pub(super) fn receive_attempts(
         &mut self,
+        chapter: &Chapter,
+        channel: &str,
+        all: Vec<(WireAttempt, u32, u32)>,
+    ) -> Result<(), FrameError> {
+        let (channel, all) = decode(channel, all)?;
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.join_attempts(&channel, all);
+        }
+        Ok(())
+    }
+
+    /// The same for a node of revision 12. Only its place as the primary says that they are new.
+    pub(super) fn receive_bare_attempts(
+        &mut self,
         from: NodeId,
         chapter: &Chapter,
         channel: &str,
-        prior_attempts: Vec<WireAttempt>,
+        all: Vec<WireAttempt>,
     ) -> Result<(), FrameError> {
-        let channel = ChannelName::new(channel).map_err(|_| FrameError::Name)?;
-        if prior_attempts.len() > FRAME_ATTEMPTS_MAX {
-            return Err(FrameError::TooLong);
-        }
-        let Some(replica) = self.replicas.get_mut(chapter) else { return Ok(()) };
-        let mut prior_attempts = PriorAttempts::from_iter(
-            prior_attempts
-                .into_iter()
-                .map(|WireAttempt { seq, attempts, due }| (seq, Attempt { attempts, due })),
-        );
-        match (replica.role(), replica.handed_over_by()) {
-            // A successor may have sent its older table before it learned of the handover.
-            (Role::Secondary, _) if replica.term().primary == from && !replica.owes_attempts() => {}
-            // A third node may report the handover before the primary's last frames have arrived.
-            (Role::Candidate, Some(last_primary)) if last_primary == from => {}
-            // These come from other replicas, which may have been away for longer than this one.
-            // A secondary may get them as a late answer, and would pass them to the next primary.
-            (Role::Secondary, _) | (Role::Candidate, None) => {
-                let known = replica.prior_attempts().get(&channel);
-                prior_attempts.retain(|seq, it| it.is_after(known.and_then(|all| all.get(seq))));
+        let (channel, mut all) = decode(channel, all.into_iter().map(|it| (it, 0, 0)).collect())?;
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            // A third node may report a handover before the primary's last frames have arrived.
+            if replica.term().primary == from || replica.handed_over_by() == Some(from) {
+                all = replica.stamp_attempts(&channel, all);
             }
-            // No other replica knows more than the primary that hands the chapter over. A node that
-            // returns after a failover may, but a channel takes attempts only with the chapter.
-            (Role::Candidate, Some(_)) | (Role::Primary, _) => return Ok(()),
+            replica.join_attempts(&channel, all);
         }
-        replica.join_attempts(&channel, prior_attempts);
         Ok(())
     }
 }
@@ -177,7 +174,15 @@ impl Replicator {
     }
 }
 
-fn for_wire(prior_attempts: &PriorAttempts) -> Vec<WireAttempt> {
-    let all = prior_attempts.iter();
-    all.map(|(&seq, &Attempt { attempts, due })| WireAttempt { seq, attempts, due }).collect()
+fn decode(
+    channel: &str,
+    all: Vec<(WireAttempt, u32, u32)>,
+) -> Result<(ChannelName, PriorAttempts), FrameError> {
+    if all.len() > FRAME_ATTEMPTS_MAX {
+        return Err(FrameError::TooLong);
+    }
+    let all = all.into_iter().map(|(WireAttempt { seq, attempts, due }, term, change)| {
+        (seq, Attempt { term, change, attempts, due })
+    });
+    Ok((ChannelName::new(channel).map_err(|_| FrameError::Name)?, all.collect()))
 }

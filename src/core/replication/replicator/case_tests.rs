@@ -338,9 +338,9 @@ fn a_writer_does_not_deliver_what_it_has_handed_over_without_replicas_before_its
 fn the_next_primary_knows_the_attempts_of_messages() {
     let mut pair = Pair::with_records(3);
     let channel = ChannelName::new("c").unwrap();
-    let due_at = |due: i64| PriorAttempts::from([(1, Attempt { attempts: 4, due })]);
-    // The end of a lease may move the due time by less than a second.
-    for (second, due) in [(2, 1_000), (4, 2_000)] {
+    let due_at = |due: i64| PriorAttempts::from([(1, Attempt::new(4, due))]);
+    // A retry shortens the delay.
+    for (second, due) in [(2, 2_000), (4, 1_000)] {
         let chapter = &pair.chapter;
         let prior_attempts = due_at(due);
         pair.writer.handle(NOW, Input::Attempts { chapter, channel: &channel, prior_attempts });
@@ -359,7 +359,7 @@ fn the_next_primary_knows_the_attempts_of_messages() {
             }
         })
     });
-    assert_eq!(delivered.unwrap()[&channel], due_at(2_000));
+    assert_eq!(delivered.unwrap()[&channel][&1].due, 1_000);
 }
 
 /// The frames that a node sends next.
@@ -376,7 +376,7 @@ impl Pair {
     /// Gives the writer the attempts of a failed job, which the replica does not know yet.
     fn fail_job(&mut self) -> (ChannelName, PriorAttempts) {
         let channel = ChannelName::new("c").unwrap();
-        let failed = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
+        let failed = PriorAttempts::from([(1, Attempt::new(4, 0).stamped(None, 0))]);
         let (chapter, prior_attempts) = (&self.chapter, failed.clone());
         self.writer.handle(NOW, Input::Attempts { chapter, channel: &channel, prior_attempts });
         (channel, failed)
@@ -501,17 +501,24 @@ fn a_cancellation_is_not_confirmed_after_a_handover_to_the_node_that_has_taken_o
 
 #[test]
 fn a_late_answer_does_not_undo_an_attempt_at_a_handover() {
-    for from in [NodeId(3), REPLICA] {
-        let mut pair = Pair::with_records(3);
-        let (channel, failed) = pair.fail_job();
-        pair.writer.hand_over_to(NOW, &pair.chapter, REPLICA, "the test says so");
-        let older = failed.keys().map(|&seq| WireAttempt { seq, attempts: 0, due: 0 }).collect();
-        pair.writer.receive_attempts(from, &pair.chapter, &channel, older).unwrap();
+    let mut pair = Pair::with_records(3);
+    let (channel, failed) = pair.fail_job();
+    pair.writer.hand_over_to(NOW, &pair.chapter, REPLICA, "the test says so");
+    let older = WireAttempt { seq: 1, attempts: 9, due: 9 };
+    pair.writer.receive_attempts(&pair.chapter, &channel, vec![(older, 0, 0)]).unwrap();
+    pair.writer.receive_bare_attempts(NodeId(3), &pair.chapter, &channel, vec![older]).unwrap();
+    let attempts = pair.writer.replicas[&pair.chapter].prior_attempts();
+    assert_eq!(attempts.get(&channel), Some(&failed));
+}
 
-        // The new primary is going to take this table for the newest one.
-        let attempts = pair.writer.replicas[&pair.chapter].prior_attempts();
-        assert_eq!(attempts.get(&channel), Some(&failed), "from {from}");
+#[test]
+fn a_primary_of_the_last_release_lowers_an_attempt() {
+    let mut pair = Pair::with_records(3);
+    for due in [2_000, 1_000] {
+        let all = vec![WireAttempt { seq: 1, attempts: 1, due }];
+        pair.replica.receive_bare_attempts(WRITER, &pair.chapter, "c", all).unwrap();
     }
+    assert_eq!(pair.replica.replicas[&pair.chapter].prior_attempts()["c"][&1].due, 1_000);
 }
 
 #[test]
@@ -552,7 +559,7 @@ fn a_surplus_replica_stays_until_the_primary_has_stored_the_attempts() {
     let mut pair = Pair::with_records(3);
     let chapter = pair.chapter.clone();
     let channel = ChannelName::new("c").unwrap();
-    let prior_attempts = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
+    let prior_attempts = PriorAttempts::from([(1, Attempt::new(4, 0))]);
     pair.writer
         .handle(NOW, Input::Attempts { chapter: &chapter, channel: &channel, prior_attempts });
     pair.writer.handle(NOW, Input::Ended { chapter: &chapter, end: cursor(3) });

@@ -365,7 +365,6 @@ impl Replicator {
         self.send_all_attempts(chapter);
         self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
         self.become_secondary(now, chapter);
-        self.replicas[chapter].note_attempts_owed();
         self.send_status(now, node, chapter, StatusKind::Update);
         // If both nodes stop now, the new primary must go on: only its journal has the attempts.
         self.save(chapter, false);

@@ -208,7 +208,10 @@ impl Replicator {
             Payload::Stored { end } => self.receive_stored(now, sender, &chapter, end.into()),
             Payload::Full { end } => self.receive_full(now, sender, &chapter, end.into()),
             Payload::Attempts { channel, prior_attempts } => {
-                self.receive_attempts(sender.from, &chapter, channel, prior_attempts)?
+                self.receive_attempts(&chapter, channel, prior_attempts)?
+            }
+            Payload::BareAttempts { channel, prior_attempts } => {
+                self.receive_bare_attempts(from, &chapter, channel, prior_attempts)?
             }
             Payload::Setting { .. }
             | Payload::FactorSetting { .. }

@@ -74,10 +74,6 @@ pub(crate) struct Replica {
     /// Earlier deliveries of unfinished messages, as far as this node knows.
     prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
     progress_file: ProgressFile,
-    /// The last term to whose primary this replica has sent them.
-    offered_in: Option<Term>,
-    /// The last term that this replica has begun for another node, by a handover.
-    owed_in: Option<Term>,
 
     /// The end of the log, and its end after the writes in progress.
     end: Position,
@@ -145,8 +141,6 @@ impl Replica {
             assumed: Vec::new(),
             prior_attempts: BTreeMap::new(),
             progress_file: ProgressFile::default(),
-            offered_in: None,
-            owed_in: None,
             end,
             next: end,
             written_at: now,

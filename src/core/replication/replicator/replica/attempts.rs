@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_gossip::NodeId;
+use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
     ChannelAttempts, ChapterName, Finished, PriorAttempts, ProgressWrite, Ranges,
@@ -16,7 +16,18 @@ impl Replica {
         &self.prior_attempts
     }
 
-    /// Adds the attempts of unfinished messages. Returns the new ones.
+    /// Gives versions to the attempts that the primary reports.
+    pub(crate) fn stamp_attempts(&self, channel: &str, mut all: PriorAttempts) -> PriorAttempts {
+        mutant!(LongerDelayWins, return all);
+        let known = self.prior_attempts.get(channel);
+        for (seq, attempt) in &mut all {
+            *attempt =
+                attempt.stamped(known.and_then(|it| it.get(seq)).copied(), self.term().number);
+        }
+        all
+    }
+
+    /// Merges attempts of unfinished messages. Returns those that are newer than the known ones.
     pub(crate) fn join_attempts(
         &mut self,
         channel: &ChannelName,
@@ -28,10 +39,7 @@ impl Replica {
         }
         let known = self.prior_attempts.entry(channel.clone()).or_default();
         prior_attempts.retain(|&seq, attempt| {
-            let before = known.get(&seq);
-            // The number falls if a delivery is taken back, or if a replay begins the message anew.
-            // The due time may move either way when a lease ends, even by less than a second.
-            let is_new = !is_finished(&readers, seq) && before != Some(attempt);
+            let is_new = !is_finished(&readers, seq) && known.get(&seq) < Some(attempt);
             if is_new {
                 known.insert(seq, *attempt);
             }
@@ -56,27 +64,6 @@ impl Replica {
         if has_outdated {
             self.progress_file.note_outdated();
         }
-    }
-
-    /// Returns whether `node` has begun the present term and needs this replica's attempts. That is
-    /// so once in a term.
-    pub(crate) fn begins_offer_of_attempts(&mut self, node: NodeId) -> bool {
-        let term = self.term();
-        let is_due = term.primary == node && term.number > 0 && self.offered_in != Some(term);
-        if is_due {
-            self.offered_in = Some(term);
-        }
-        is_due
-    }
-
-    /// Notes that the present term has begun with a handover by this replica.
-    pub(crate) const fn note_attempts_owed(&mut self) {
-        self.owed_in = Some(self.term());
-    }
-
-    /// Whether the primary has yet to ask for these attempts, which it will take for the newest.
-    pub(crate) fn owes_attempts(&self) -> bool {
-        self.owed_in == Some(self.term()) && self.offered_in != self.owed_in
     }
 
     pub(crate) const fn progress_file(&self) -> &ProgressFile {
@@ -114,4 +101,38 @@ fn readers_of<'a>(finished: &'a Finished, channel: &str) -> Vec<&'a Ranges> {
 
 fn is_finished(readers: &[&Ranges], seq: u64) -> bool {
     readers.iter().all(|done| done.contains(seq))
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_protocol::Moment;
+    use grapevine_storage::{Attempt, Reader};
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::ChapterState;
+
+    fn table_after(changes: &[(u64, Attempt)]) -> BTreeMap<ChannelName, PriorAttempts> {
+        let channel = ChannelName::new("c").unwrap();
+        let channels = [(Reader::of(&channel), Ranges::below(1))].into();
+        let mut replica =
+            Replica::empty(Moment(0), ChapterState { channels, ..Default::default() });
+        for change in changes {
+            replica.join_attempts(&channel, [*change].into());
+        }
+        replica.prior_attempts
+    }
+
+    proptest! {
+        #[test]
+        fn attempts_merge_to_the_same_table_in_any_order_and_when_repeated(
+            (changes, shuffled) in prop::collection::vec(
+                (0..4_u64, (0..3_u32, 0..3_u32, 0..3_u16, 0..3_i64)
+                    .prop_map(|(term, change, attempts, due)| Attempt { term, change, attempts, due })),
+                1..20,
+            ).prop_flat_map(|all| (Just(all.clone()), Just(all.repeat(2)).prop_shuffle()))
+        ) {
+            prop_assert_eq!(table_after(&changes), table_after(&shuffled));
+        }
+    }
 }

@@ -592,8 +592,8 @@ impl Replica {
         self.peers.iter().filter(|(_, peer)| peer.knows_attempts).map(|(&node, _)| node).collect()
     }
 
-    /// Has all earlier deliveries sent again. A new primary cannot tell which replicas were dropped
-    /// and made anew since its last term.
+    /// Has all earlier deliveries sent again, in a new term. Replicas may have been dropped and made
+    /// anew since the last one.
     pub(crate) fn resend_attempts(&mut self) {
         mutant!(NewReplicaLacksAttempts, return);
         for peer in self.peers.values_mut() {

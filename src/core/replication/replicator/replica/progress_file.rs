@@ -115,7 +115,7 @@ mod tests {
         for round in 0..100 {
             // The jobs of the last round are finished, and others have failed.
             let seqs = round * 500..(round + 1) * 500;
-            let failed = seqs.clone().map(|seq| (seq, Attempt { attempts: 1, due: 7 }));
+            let failed = seqs.clone().map(|seq| (seq, Attempt::new(1, 7)));
             let all = ChannelAttempts::from([(channel.clone(), failed.collect())]);
             file.note_changes(&channel, seqs.start.saturating_sub(500)..seqs.end);
             let write = file.begin_write(chapter, &all);

@@ -147,6 +147,7 @@ impl Replica {
     pub(crate) fn become_secondary(&mut self, now: Moment) {
         self.role.phase = Phase::Secondary(Secondary::default());
         self.in_sync = vec![self.state.term.primary]; // publishers wait for the primary's replica
+        self.resend_attempts();
         self.ask_soon(now);
     }
 
