@@ -189,10 +189,17 @@ impl Change<'_> {
             }
             changed.push(node);
         }
+        let has_none = report.done.iter().all(|(_, counts)| counts.again + counts.dropped == 0);
+        if self.place.is_some() && has_none && !report.done.is_empty() {
+            flags.say(NOTHING_RETAINED);
+        }
         flags.end(&changed, &[])?;
         conclude(&report)
     }
 }
+
+const NOTHING_RETAINED: &str = "Note: no finished message from there on is retained. Only a topic \
+    with the policy retention can be replayed.\n";
 
 /// What `request` would do, if all nodes follow the cluster's settings. `is_named`: the cluster
 /// knows the queue.

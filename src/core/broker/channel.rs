@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `delivery`, `limits` | deliver messages, or drop them for a policy |
 //! | `logs`, `merge`, `repair` | follow the topic's logs, read several by id, and handle damage |
+//! | `replay` | gets finished messages again |
 //! | `saved`, `attach` | write the journal, and go on after a start or a move |
 //! | `order`, `throttling` | apply `in_order`, `max_rate` and `max_in_flight` |
 //! | `dead_letters`, `isolation` | set messages aside, and find the job that crashes a worker |
@@ -30,6 +31,7 @@ mod logs;
 mod merge;
 mod order;
 mod repair;
+mod replay;
 mod saved;
 mod throttling;
 
@@ -44,6 +46,7 @@ pub(crate) use self::attach::RestoredLog;
 use self::dead_letters::UnreadLetter;
 pub(crate) use self::delivery::PullSource;
 use self::isolation::disconnect_of;
+pub(crate) use self::logs::Ends;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
 use crate::cursor::ChannelCursors;
@@ -77,21 +80,6 @@ pub(crate) struct Counters {
     pub(crate) dropped: Dropped,
 }
 
-/// Identifies a compacted message, both at its old position and at its new one.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-struct CompactedId {
-    /// Whether the message is in a chapter.
-    is_replicated: bool,
-    /// Its id alone would not do, because another node may have given out the same.
-    stamp: Stamp,
-}
-
-impl CompactedId {
-    fn new(log_id: LogId, stamp: Stamp) -> Self {
-        Self { is_replicated: log_id.is_chapter(), stamp }
-    }
-}
-
 /// A reader of the topic's logs.
 ///
 /// Every released message is in exactly one state: ahead of a cursor (not yet delivered), in
@@ -99,8 +87,8 @@ impl CompactedId {
 /// skips them when it reaches them.
 pub struct Channel {
     cursors: ChannelCursors,
-    /// Where the channel began in the own log. An emptying or a seek sets this to the log's
-    /// beginning, because the channel then lacks no earlier message.
+    /// Where the channel began in the own log. An emptying sets this to the log's beginning,
+    /// because the channel then lacks no earlier message.
     began_at: Position,
     /// The wall time before which it lacks the messages, if this process has created it after the
     /// topic's first release. `i64::MAX`: it lacks all that came before its creation.
@@ -109,8 +97,9 @@ pub struct Channel {
     pending: PendingMessages,
     /// The channel's saved state in chapters that the topic does not deliver yet.
     inactive: BTreeMap<LogId, InactiveCursor>,
-    /// Compacted messages, which a replay may also meet at their old positions.
-    compacted_ids: BTreeSet<CompactedId>,
+    /// Pending messages that may have a second record, because compaction or an export has copied
+    /// them. A replay skips that one, and so does the cursor of the own log after a crash.
+    copies: BTreeSet<Stamp>,
     /// The message that was read last while the logs were merged.
     last_merged: Option<Stamp>,
     /// Whether the last pull began with messages that had never been delivered.
@@ -149,7 +138,7 @@ impl Channel {
             lacks_before: None,
             pending: PendingMessages::default(),
             inactive: BTreeMap::new(),
-            compacted_ids: BTreeSet::new(),
+            copies: BTreeSet::new(),
             last_merged: None,
             is_turn_of_new: false,
             rules: Rules::default(),
@@ -424,10 +413,18 @@ impl Channel {
             if self.exhausted.remove(&id).is_some() {
                 // It keeps its attempts, so that the next home sets it aside again.
                 self.is_dirty |= self.pending.end_setting_aside(id);
-            } else if self.end_delivery(id, by, End::Recalled, now).is_ok() {
-                self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
-                self.counters.timeouts += 1;
+            } else {
+                self.recall(id, by, now, wakes);
             }
+        }
+    }
+
+    /// Takes a message back from its consumer, which has not failed at it.
+    fn recall(&mut self, id: u64, consumer: ConsumerId, now: Now, wakes: &mut Wakes) {
+        let end = if mutant!(SeekCostsAttempt) { End::TimedOut } else { End::Recalled };
+        if self.end_delivery(id, consumer, end, now).is_ok() {
+            self.consumers.withdrawn(consumer, self.pending.in_flight(), wakes);
+            self.counters.timeouts += 1;
         }
     }
 
@@ -521,11 +518,6 @@ impl Channel {
                 self.pending.updates.finish(log_id, 0, cursor.end.seq);
             });
         }
-        self.clear_pending(wakes);
-    }
-
-    /// Forgets all pending messages, which gives the consumers their credit back.
-    pub(crate) fn clear_pending(&mut self, wakes: &mut Wakes) {
         self.began_at = Position::default();
         self.pending.clear();
         self.exhausted.clear();
@@ -604,7 +596,7 @@ impl Channel {
         let unread = self.cursors.first_unread().filter(|_| self.cursors.depth() > 0);
         let new = unread.and_then(|id| {
             let log = &mut logs.get_mut(id)?.records;
-            self.cursors.change(id, |it| first_at(log, it.next, &mut it.oldest))?
+            self.cursors.change(id, |it| first_at(log, it.front(), &mut it.oldest))?
         });
         let again = self
             .pending

@@ -1,7 +1,7 @@
 //! What a topic knows about a chapter (a replicated log), above all which channels receive it.
 //!
 //! The replicas know the chapter's *listed* channels, and what each of them has finished. Ephemeral
-//! channels are never listed, nor are channels that only read the chapter in a replay.
+//! channels are never listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub enum Role {
     /// Another node has become the primary. Consumers may still answer the messages that they have,
     /// and ephemeral channels keep reading.
     Demoted,
-    /// The other nodes have forgotten the chapter. It stays here for ephemeral channels, replays
+    /// The other nodes have forgotten the chapter. It stays here for ephemeral channels, the hold
     /// and retention.
     LocalOnly,
 }
@@ -161,12 +161,14 @@ impl ChapterInfo {
         self.repeats.union(&repeat_marks::marked(done));
     }
 
-    /// The records that no replay delivers.
-    pub(crate) const fn repeats(&self) -> &Ranges {
-        &self.repeats
+    /// The records that a replay from the seq `first` on does not deliver.
+    pub(crate) fn left_out_of_replay(&self, first: u64) -> Ranges {
+        let mut left_out = self.repeats.clone();
+        left_out.insert(0, first.max(self.replicas_retain_from().unwrap_or(0)));
+        left_out
     }
 
-    /// Adds to those records, and tells the replicas if they retain the chapter.
+    /// Adds records that no replay delivers, and tells the replicas if they retain the chapter.
     pub(crate) fn add_repeats(&mut self, repeats: &Ranges) {
         self.repeats.union(repeats);
         if self.is_retained() {
@@ -195,21 +197,16 @@ impl ChapterInfo {
         }
     }
 
-    /// Tells the replicas that a channel gets all records but `left_out` again, if they retain
-    /// them. The chapter is released up to `high_watermark`.
+    /// Tells the replicas that a channel gets all records but `left_out` again. The chapter is
+    /// released up to `high_watermark`.
     pub(crate) fn begin_replay(
         &mut self,
         channel: &ChannelName,
-        mut left_out: Ranges,
+        left_out: Ranges,
         high_watermark: u64,
         mark: ReplayMark,
     ) {
-        let Some(retained_from) = self.retained_from.filter(|_| self.role == Role::Primary) else {
-            // No other node has what is finished, so the replay ends with this node's delivery.
-            // A finished chapter is not handed over, so there a drain waits for the consumers.
-            return self.replays.skip(mark);
-        };
-
+        assert!(self.is_retained() && self.role == Role::Primary, "a replay can move with it");
         if !self.is_listed(channel) {
             // The channel gets only what the seek gives it, and that may be nothing.
             self.list(channel, high_watermark);
@@ -217,8 +214,6 @@ impl ChapterInfo {
             self.set_received_from(channel, high_watermark);
         }
 
-        left_out.insert(0, retained_from);
-        left_out.union(&self.repeats);
         self.newly_listed.push((Reader::Replay(mark), left_out));
         self.replays.begin(channel, mark);
         self.updates.must_save = true;

@@ -3,6 +3,7 @@
 mod counted_ranges;
 mod jumps;
 mod passed_bytes;
+mod replay;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +12,12 @@ use grapevine_storage::{JUMPS_REPEATED_MAX, LogId, Position, Ranges, Record, Sav
 pub(crate) use self::counted_ranges::CountedRanges;
 use self::jumps::Jumps;
 use self::passed_bytes::PassedBytes;
+use self::replay::Replay;
 use crate::in_flight::PendingMessage;
 use crate::limits::{Head, Waiting};
 use crate::topic_log::Age;
 
-/// A channel's position in one log.
+/// A channel's position in one log. It never moves back.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelCursor {
     /// The first message that has never been delivered.
@@ -24,19 +26,18 @@ pub(crate) struct ChannelCursor {
     pub(crate) end: Position,
     /// Ranges above `next` that the channel skips (emptied, dropped when full, or given up).
     pub(crate) jumps: Jumps,
-    /// Jobs that are pending ahead of the cursor, after a seek or a move. It passes their records
-    /// as it passes deferred publishes.
+    /// Jobs that are pending ahead of the cursor, after a move. It passes their records as it
+    /// passes deferred publishes.
     pub(crate) kept: Ranges,
     /// The records of both kinds at or above `next`, which are not counted as waiting.
     pub(crate) deferred_ahead: u64,
-    /// Below this position the channel may lack deferred publishes, because it was rewound.
+    /// Below this position the channel may lack deferred publishes, because nobody has read them.
     pub(crate) deferred_from: Position,
-    /// Below this position it lacks none, because it has looked ahead or was rewound to there.
+    /// Below this position it lacks none, because it has looked ahead.
     pub(crate) deferred_until: Position,
-    /// Messages below this position are a replay, and do not count towards limits.
-    pub(crate) new_from: Position,
-    /// The records of a replay that were pending when it began.
-    pub(crate) unfinished_in_replay: Ranges,
+    /// Some finished records of a chapter, among them those that `deferred_ahead` still counts.
+    finished_ahead: Ranges,
+    replay: Option<Box<Replay>>,
     pub(crate) oldest: Option<Head>,
     /// Messages that are finished at other nodes.
     pub(crate) elsewhere: CountedRanges,
@@ -65,19 +66,50 @@ impl ChannelCursor {
         self.waits_for_repair || self.is_handed_over
     }
 
-    /// Whether the next record belongs to a replay.
-    pub(crate) const fn is_replaying(&self) -> bool {
-        self.next.seq < self.new_from.seq && self.has_unread()
+    /// Whether the log has records that the cursor has not passed.
+    pub(crate) const fn has_new(&self) -> bool {
+        self.next.seq < self.end.seq
     }
 
-    /// Whether the log has records that the channel has not passed.
-    pub(crate) const fn has_unread(&self) -> bool {
-        self.next.seq < self.end.seq
+    /// Whether the cursor or its replay has records to read.
+    pub(crate) fn has_unread(&self) -> bool {
+        self.has_new() || self.first_replayed().is_some()
     }
 
     /// The number of messages that are not delivered yet, without deferred ones.
     pub(crate) fn depth(&self) -> u64 {
+        self.new_depth() + self.replay_depth(self.end.seq)
+    }
+
+    fn new_depth(&self) -> u64 {
         self.end.seq.saturating_sub(self.next.seq + self.passed_messages())
+    }
+
+    /// Those of [`depth`](Self::depth) before `end`. So many records there are `pending_ahead`.
+    pub(crate) fn depth_before(&self, end: Position, pending_ahead: u64) -> u64 {
+        let unread = Ranges::from_iter([(self.next.seq, end.seq.min(self.end.seq))]);
+        let new = unread.without(&self.skipped()).count(0, u64::MAX);
+        new.saturating_sub(pending_ahead) + self.replay_depth(end.seq)
+    }
+
+    /// The records ahead that the cursor skips, because they are finished.
+    pub(crate) fn skipped(&self) -> Ranges {
+        let mut skipped = Ranges::from_iter(self.jumps.iter().map(|jump| (jump.at, jump.to.seq)));
+        skipped.union(&self.elsewhere);
+        skipped
+    }
+
+    /// The records that the channel has finished, or has pending.
+    pub(crate) fn passed(&self) -> Ranges {
+        let mut passed = self.skipped();
+        passed.insert(0, self.next.seq);
+        passed.union(&self.finished_ahead);
+        passed.without(&self.replay_todo())
+    }
+
+    /// Notes records that the channel has finished. Those ahead would otherwise leave no trace.
+    pub(crate) fn note_finished(&mut self, done: &Ranges) {
+        self.finished_ahead.union(done);
     }
 
     /// The number of records ahead that are finished or pending.
@@ -92,21 +124,14 @@ impl ChannelCursor {
     /// The messages that count towards limits: `depth` without replayed messages. Their bytes may
     /// be too many while the cursor [has unmeasured](Self::has_unmeasured) records.
     pub(crate) fn unread(&self) -> Waiting {
-        let from = self.first_new();
-        let messages = self.depth().saturating_sub(from.seq - self.next.seq);
-        let all = Waiting::between(from, self.end, messages);
+        let all = Waiting::between(self.next, self.end, self.new_depth());
         mutant!(CancelledBytesCount, return all);
         all.without_bytes(self.passed_bytes.bytes())
     }
 
     /// Forgets the size of the passed records ahead, after a change to them that has not read them.
     pub(crate) fn measure_anew(&mut self) {
-        self.passed_bytes = PassedBytes::unknown(self.first_new()..self.end);
-    }
-
-    /// The first unread position that does not belong to a replay.
-    pub(crate) fn first_new(&self) -> Position {
-        self.next.max(self.new_from)
+        self.passed_bytes = PassedBytes::unknown(self.next..self.end);
     }
 
     /// Skips the ranges that begin at `next`. Returns the seq up to which it may read from there.
@@ -191,7 +216,12 @@ impl ChannelCursor {
         self.is_waiting(record.position, record.deliver_at != 0)
     }
 
-    /// The same for the record at `position`, which `is_deferred` or not.
+    /// Whether a record is waiting, or is going to be replayed.
+    pub(crate) fn is_unread(&self, record: &Record<'_>) -> bool {
+        self.will_deliver(record) || self.will_replay(record.position.seq)
+    }
+
+    /// As [`will_deliver`](Self::will_deliver) for the record at `position`, which `is_deferred` or not.
     pub(crate) fn is_waiting(&self, position: Position, is_deferred: bool) -> bool {
         // A deferred publish is pending from its release on, unless the channel has yet to find it.
         self.will_read(position.seq) && (!is_deferred || self.lacks_deferred_at(position))
@@ -243,7 +273,9 @@ impl ChannelCursor {
 
     /// Skips the one record between `at` and `to`, wherever it is among the unread ones.
     pub(crate) fn skip_one(&mut self, at: Position, to: Position) {
-        if self.will_read(at.seq) {
+        if self.will_replay(at.seq) {
+            self.end_replay_of(&Ranges::from_iter([(at.seq, to.seq)]));
+        } else if self.will_read(at.seq) {
             self.jumps.insert(at.seq, to);
             self.passed_bytes.add(at.offset..to.offset);
             self.take_jumps();
@@ -253,6 +285,8 @@ impl ChannelCursor {
     /// Moves on to `to` without delivering anything. `deferred` of the messages that it passes were
     /// deferred publishes.
     pub(crate) fn pass(&mut self, to: Position, deferred: u64) {
+        // A step back would deliver finished messages again.
+        assert!(self.next <= to, "a cursor never moves back");
         self.next = to;
         self.deferred_ahead = self.deferred_ahead.saturating_sub(deferred);
         self.take_jumps();
@@ -261,7 +295,8 @@ impl ChannelCursor {
 
     /// Skips everything that the channel has received.
     pub(crate) fn skip_all(&mut self) {
-        self.next = self.end;
+        self.next = self.next.max(self.end);
+        self.replay = None;
         self.deferred_ahead = 0;
         self.jumps = Jumps::default();
         self.measure_anew();
@@ -302,7 +337,7 @@ impl ChannelCursor {
 
     /// The cursor as the journal stores it: in a whole checkpoint, or in one with the changes.
     pub(crate) fn saved(&self, is_whole: bool) -> SavedCursor {
-        // After a rewind, a start searches the log for deferred publishes from `known_end` on.
+        // A start searches the log for deferred publishes from `known_end` on.
         let is_behind = self.is_behind_deferred();
         SavedCursor {
             next: self.next,
@@ -358,7 +393,7 @@ impl ChannelCursors {
         let cursor = self.others.remove(&log_id)?;
         self.unread.remove(&(cursor.age, log_id));
         self.depth -= cursor.depth();
-        self.replays -= usize::from(cursor.is_replaying());
+        self.replays -= usize::from(cursor.first_replayed().is_some());
         if cursor.is_stalled() {
             self.stalled.remove(&log_id);
             self.stalled_depth -= cursor.depth();
@@ -370,9 +405,11 @@ impl ChannelCursors {
 
     /// Adds the cursor of a log that has none.
     pub(crate) fn put(&mut self, log_id: LogId, mut cursor: ChannelCursor) {
-        if !cursor.has_unread() {
+        cursor.settle_replay();
+        if !cursor.has_new() {
             // Deferred publishes that were damaged or lost have been passed as well.
             cursor.deferred_ahead = 0;
+            cursor.finished_ahead = Ranges::new();
             cursor.measure_anew();
         }
         if !cursor.elsewhere.is_empty() {
@@ -387,7 +424,7 @@ impl ChannelCursors {
             self.unread.insert((cursor.age, log_id));
         }
         self.depth += cursor.depth();
-        self.replays += usize::from(cursor.is_replaying());
+        self.replays += usize::from(cursor.first_replayed().is_some());
         if cursor.is_stalled() {
             self.stalled.insert(log_id);
             self.stalled_depth += cursor.depth();
@@ -408,7 +445,9 @@ impl ChannelCursors {
             return Some(change(&mut self.own));
         }
         let mut cursor = self.take(log_id)?;
+        let before = cursor.next;
         let result = change(&mut cursor);
+        assert!(before <= cursor.next, "a cursor never moves back");
         self.put(log_id, cursor);
         Some(result)
     }
@@ -426,13 +465,13 @@ impl ChannelCursors {
 
     /// The logs with unread records: the own log, then the oldest first.
     pub(crate) fn with_unread(&self) -> impl Iterator<Item = LogId> {
-        let own = self.own.has_unread().then_some(LogId::OWN);
+        let own = self.own.has_new().then_some(LogId::OWN);
         own.into_iter().chain(self.unread.iter().map(|&(_, log_id)| log_id))
     }
 
     /// The first of [`with_unread`](Self::with_unread).
     pub(crate) fn first_unread(&self) -> Option<LogId> {
-        if self.own.has_unread() {
+        if self.own.has_new() {
             Some(LogId::OWN)
         } else if self.unread.is_empty() {
             None
@@ -517,11 +556,11 @@ impl ChannelCursors {
 
     /// Whether a replay has brought this message back.
     pub(crate) fn is_replayed(&self, message: &PendingMessage) -> bool {
-        self.get(message.log_id).is_some_and(|cursor| message.position < cursor.new_from)
+        self.get(message.log_id).is_some_and(|cursor| cursor.is_replayed(message.position.seq))
     }
 
     /// Whether a replay has unread messages.
     pub(crate) const fn has_replay(&self) -> bool {
-        self.replays > 0 || self.own.is_replaying()
+        self.replays > 0
     }
 }

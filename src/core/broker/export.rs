@@ -85,9 +85,8 @@ impl Share {
         let mut needed = Ranges::new();
         // A cursor may stand before deferred publishes that are all finished.
         if let Some(cursor) = channel.cursors().get(log_id).filter(|it| it.depth() > 0) {
-            let skipped = cursor.jumps.iter().map(|jump| (jump.at, jump.to.seq)).collect();
             needed.insert(cursor.next.seq, cursor.end.seq);
-            needed = needed.without(&skipped).without(&cursor.elsewhere);
+            needed = needed.without(&cursor.skipped());
         }
         let seq_of = |it: &PendingMessage| (it.log_id == log_id).then_some(it.position.seq);
         // A consumer may have got a message since the chapter was chosen.
@@ -242,7 +241,7 @@ impl PendingCopy {
     /// Drops the originals from a channel. A damaged one could not have been delivered either.
     pub(crate) fn drop_from(&self, channel: &mut Channel) {
         channel.drop_waiting(|pending| self.seqs.contains_key(&pending.location()));
-        // Otherwise the originals of deferred publishes would stay ahead of it, for a replay.
+        // Otherwise the originals of deferred publishes would stay ahead of it.
         channel.pass_finished(LogId::OWN);
     }
 }
@@ -317,7 +316,7 @@ impl RangeCopy {
     }
 
     /// The old seqs that a channel has yet to read in this range. Returns `None` if it has none, or
-    /// if it was rewound meanwhile and so may need records that were not copied.
+    /// if it has come late meanwhile and so may need records that were not copied.
     fn unread_by(&self, channel: &Channel) -> Option<Ranges> {
         let cursor = channel.cursors().get(LogId::OWN)?;
         let needs_more_deferred =

@@ -76,7 +76,7 @@ impl Job {
     }
 
     /// Decides what the `end` of a delivery of the message `id` means. Returns the job, and how
-    /// long it waits. Connections, leases and seeks all come here.
+    /// long it waits. Connections, leases and replays all come here.
     pub(crate) fn settle(self, id: u64, end: End, rules: &Rules) -> (Self, Duration) {
         let backoff = |job: Self| rules.backoff_after(id, job.attempts);
         match end {

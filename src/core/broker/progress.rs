@@ -12,6 +12,7 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, Log, LogId, Position, PriorAttempts, Ranges, Record, SavedMessage};
 
 use crate::KnownChapter;
+use crate::topic::failover::find_record;
 
 /// A channel skips a range of so many finished records without reading it.
 const LONG_RANGE_MIN: u64 = 4_096;
@@ -21,6 +22,8 @@ const LONG_RANGE_MIN: u64 = 4_096;
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) finished: Ranges,
+    /// The records that the channel has finished and a replay has not, and where they begin.
+    pub(crate) replayed: Option<(Position, Ranges)>,
     /// The attempts and due times of the messages that have run, by seq.
     pub(crate) jobs: PriorAttempts,
     /// The records that become pending, without their attempts.
@@ -37,6 +40,7 @@ pub(crate) struct FoundRecords {
     /// Those records of all channels, in the order of the log. Damaged ones are missing.
     records: Vec<SavedMessage>,
     positions: BTreeMap<u64, Position>,
+    replayed: BTreeMap<ChannelName, (Position, Ranges)>,
 }
 
 impl FoundRecords {
@@ -54,7 +58,14 @@ impl FoundRecords {
         for (name, finished) in known.listed() {
             let start = start_of(name, finished);
             found.positions.insert(start.seq, start);
-            let unread = Ranges::from_iter([(start.seq, end.seq)]);
+            let mut unread = Ranges::from_iter([(start.seq, end.seq)]);
+            let mut passed = finished.clone();
+            if let Some(replayed) = known.replayed.get(name) {
+                let from = find_record(log, replayed.first_from(0).unwrap_or(0).min(end.seq))?;
+                found.replayed.insert(name.clone(), (from, replayed.clone()));
+                unread.union(replayed);
+                passed.union(replayed);
+            }
             let mut wanted = unread.without(finished);
             // No channel reads a compacted chapter in order, so all its messages are pending.
             if !known.is_compacted() {
@@ -63,7 +74,6 @@ impl FoundRecords {
                 wanted = jobs.filter(is_wanted).map(|&seq| (seq, seq + 1)).collect();
             }
 
-            let mut passed = finished.clone();
             passed.union(&wanted);
             let long = finished.iter().filter(|(from, until)| until - from >= LONG_RANGE_MIN);
             for seq in long.map(|(_, until)| until).chain([passed.first_missing(start.seq)]) {
@@ -122,7 +132,8 @@ impl FoundRecords {
         let is_wanted = |seq| wanted.is_some_and(|wanted| wanted.contains(seq));
         let records = self.records.iter().filter(|it| is_wanted(it.position.seq));
         let records = records.map(|it| SavedMessage { log_id, ..*it }).collect();
-        Progress { finished, jobs, records, positions: self.positions.clone() }
+        let replayed = self.replayed.get(channel).cloned();
+        Progress { finished, replayed, jobs, records, positions: self.positions.clone() }
     }
 }
 

@@ -111,10 +111,10 @@ pub fn replays_of(finished: &Finished, channel: &str) -> Vec<Reader> {
     replays.filter(|replay| replay.reads_for(channel)).cloned().collect()
 }
 
-/// Takes the records that replays still need out of what their channels have finished. Returns the
-/// seq after the last such record of each channel.
-pub(crate) fn reopen_replayed(finished: &mut Finished) -> BTreeMap<ChannelName, u64> {
-    let mut ends = BTreeMap::new();
+/// Takes the records that replays still need out of what their channels have finished, and returns
+/// them.
+pub(crate) fn reopen_replayed(finished: &mut Finished) -> BTreeMap<ChannelName, Ranges> {
+    let mut all = BTreeMap::new();
     for channel in Vec::from_iter(finished.keys().filter_map(Reader::channel).cloned()) {
         let reader = Reader::of(&channel);
         let mut reopened = Ranges::new();
@@ -122,12 +122,12 @@ pub(crate) fn reopen_replayed(finished: &mut Finished) -> BTreeMap<ChannelName, 
             reopened.union(&finished[&reader].without(&finished[&replay]));
         }
 
-        if let Some((_, end)) = reopened.iter().last() {
-            ends.insert(channel, end);
+        if !reopened.is_empty() {
             finished.entry(reader).and_modify(|done| *done = done.without(&reopened));
+            all.insert(channel, reopened);
         }
     }
-    ends
+    all
 }
 
 #[cfg(test)]
@@ -144,7 +144,8 @@ mod tests {
             (Reader::Replay(ReplayMark::new(&replayed, 1)), Ranges::below(70)),
             (Reader::of(&other), Ranges::below(100)),
         ]);
-        assert_eq!(reopen_replayed(&mut finished), [(replayed.clone(), 90)].into());
+        let reopened = Ranges::from_iter([(50, 90)]);
+        assert_eq!(reopen_replayed(&mut finished), [(replayed.clone(), reopened)].into());
         assert_eq!(finished[&Reader::of(&replayed)], Ranges::from_iter([(0, 2), (3, 50)]));
         assert_eq!(finished[&Reader::of(&other)], Ranges::below(100));
     }

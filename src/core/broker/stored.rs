@@ -28,7 +28,6 @@ use grapevine_storage::{
 };
 
 pub use self::owner::{FileTask, Loss, Notice, TopicOwner};
-use crate::topic::failover::find_record;
 use crate::topic::recovery::missing;
 use crate::{
     BatchEnd, Deleted, Forgotten, KnownChapter, Now, PublishError, ReplicationHandle, Searched,
@@ -603,13 +602,7 @@ impl<D: Disk> StoredTopic<D> {
     ) -> io::Result<Vec<ChannelName>> {
         self.recall_chapter(name, &mut log, now)?;
         let assumed = self.lock().assume_channels(name, &mut known);
-        let mut replay_ends = Vec::new();
-        for (channel, end) in &crate::replay_marks::reopen_replayed(&mut known.channels) {
-            let end = if *end < log.end().seq { find_record(&mut log, *end)? } else { log.end() };
-            replay_ends.push((channel.clone(), end));
-            // A crash may have kept the beginning of the replay from the journal.
-            self.lock().forget_position(name, channel);
-        }
+        known.replayed = crate::replay_marks::reopen_replayed(&mut known.channels);
 
         self.lock().renumber_compacted(name, &known);
         let from = self.lock().search_from(name, &known);
@@ -623,7 +616,6 @@ impl<D: Disk> StoredTopic<D> {
         for (channel, leases) in &leases {
             core.hold(channel, leases, now);
         }
-        core.resume_replays(name, &replay_ends);
         core.announce_channels(name, assumed);
         core.wake_for_free_keys(wakes);
         self.needs_rewrite.fetch_or(core.needs_rewrite(), Ordering::Relaxed);

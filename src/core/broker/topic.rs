@@ -354,7 +354,7 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn floor(&self, id: LogId) -> Position {
         let Some(log) = self.logs.get(id) else { return Position::default() };
         self.channels.values().fold(log.high_watermark, |floor, channel| {
-            let next = channel.cursors().get(id).map_or(floor, |cursor| cursor.next.min(floor));
+            let next = channel.cursors().get(id).map_or(floor, |cursor| cursor.floor().min(floor));
             channel.floor(id, next)
         })
     }

@@ -29,7 +29,7 @@ enum Work {
     Close(Chapter),
     /// Detach a chapter and remove its files, because the other nodes have forgotten it.
     Remove(Chapter),
-    /// Give a forgotten chapter replicas again, because its topic retains or replays it.
+    /// Give a forgotten chapter replicas again, because it is retained or a late channel needs it.
     Replicate(Chapter),
 }
 
@@ -62,11 +62,6 @@ impl<H: Host> Executor<'_, H> {
                 self.host().replicator().homes_mut().note_used(topic.name());
             }
             self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
-            if matches!(self.home_role(topic.name()), HomeRole::Follows(_)) {
-                core.end_stranded_replays(|name| {
-                    self.host().replicator().is_finished(&Chapter::of(topic.name(), name))
-                });
-            }
             for name in core.forgotten_to_replicate(self.host().now()) {
                 jobs.push(BackgroundJob(Work::Replicate(Chapter::of(topic.name(), name))));
             }

@@ -2,7 +2,7 @@
 //! chapter is forgotten.
 //!
 //! Replicas protect what is unfinished or retained. The primary's log may stay after all other
-//! nodes have forgotten the chapter, because an ephemeral channel or a replay still reads it.
+//! nodes have forgotten the chapter, because an ephemeral or a late channel still reads it.
 
 use std::io;
 use std::sync::Arc;
@@ -318,7 +318,7 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Undoes [`forget`](Self::forget) for a chapter whose messages are retained or replayed.
+    /// Undoes [`forget`](Self::forget) for a chapter whose messages are retained or unfinished again.
     pub(crate) fn replicate_forgotten(self, chapter: &Chapter) -> io::Result<()> {
         let Some(Place::Forgotten(topic)) = self.places().get(chapter) else { return Ok(()) };
         let known = topic.stored().lock().state_of_forgotten(chapter.name());

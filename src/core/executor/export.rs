@@ -63,7 +63,7 @@ enum Purpose {
     Drain,
     /// They must go to the topic's home, or to its next one.
     Home,
-    /// The topic's replication factor was raised. This node goes on delivering them.
+    /// The topic has got replicas or a retention. This node goes on delivering them.
     Replicas,
     /// They are finished, and were stored before the topic had a retention, or by release 0.2.0.
     /// Deliveries go on meanwhile.
@@ -161,11 +161,13 @@ impl<H: Host> Executor<'_, H> {
         if for_home == HomeExport::Needed {
             return Some(Purpose::Home);
         }
-        if !self.has_node_for_export() {
+        // Only chapters are replayed, so a retention needs them even at a single node.
+        let leaving = self.host().replicator().leaving();
+        let retains = core.retains_in_chapters() && leaving == Leaving::No;
+        if !retains && !self.has_node_for_export() {
             return None;
         }
 
-        let leaving = self.host().replicator().leaving();
         let has_handover_begun = core.is_exporting() && core.unexported() > 0;
         let bytes_max =
             self.finished_file_bytes_max(core, file_bytes_max(self.space_for_exports()));
@@ -182,7 +184,7 @@ impl<H: Host> Executor<'_, H> {
             Leaving::Drains if for_home == HomeExport::NoHome => Some(Purpose::Drain),
             Leaving::No if matches!(self.home_role(name), HomeRole::NoHome | HomeRole::Serves) => {
                 let schedule = self.state().exports();
-                let is_due = schedule.factor_of_backlog(name).is_some_and(|factor| factor > 1)
+                let is_due = schedule.factor_of_backlog(name).is_some_and(|it| it > 1 || retains)
                     && schedule.allowance() > 0;
                 is_due.then_some(Purpose::Replicas)
             }

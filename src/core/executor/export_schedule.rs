@@ -2,8 +2,8 @@
 //!
 //! A draining node exports so that it needs no consumers to leave. Any node does so for a topic
 //! whose replication factor was raised from 1, because only chapters get replicas. Consumers that
-//! are about to finish a topic are left to do so. Messages that a retention keeps are exported
-//! once they are finished, so that they can move with the rest of their topic.
+//! are about to finish a topic are left to do so. A retention has its messages exported too, even
+//! finished ones, because only chapters are replayed and moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -179,7 +179,8 @@ impl<H: Host> Executor<'_, H> {
             if !is_exporting && !may_retain && (messages == 0 || factor == Some(1)) {
                 schedule.backlogs.remove(name);
             }
-            let is_slow = schedule.is_slow(name, messages) && (is_draining || factor > Some(1));
+            let needs_chapters = is_draining || factor > Some(1) || may_retain;
+            let is_slow = schedule.is_slow(name, messages) && needs_chapters;
             let may_begin = !schedule.is_postponed(name, now);
             // The messages of a home move with it.
             let has_unfinished =

@@ -62,7 +62,12 @@ impl<H: Host> Executor<'_, H> {
             Output::StartDelivery { chapter, channels, began_as_backlog, prior_attempts } => {
                 self.start_delivery(
                     &chapter,
-                    KnownChapter { channels, began_as_backlog, prior_attempts, leases: Vec::new() },
+                    KnownChapter {
+                        channels,
+                        began_as_backlog,
+                        prior_attempts,
+                        ..KnownChapter::default()
+                    },
                 );
             }
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),

@@ -119,9 +119,8 @@ mod tail;
 mod topic_folders;
 mod waiting;
 
-pub use self::attempt::{Attempt, PriorAttempts};
 pub use self::log::{LogOptions, Mode};
-pub use self::saved::PriorAttempts;
+pub use attempt::{Attempt, PriorAttempts};
 pub use backlog_mark::{read_backlog_mark, write_backlog_mark};
 pub use backup::{BackupError, MANIFEST_FILE, NewBackup};
 pub use backup_files::BackupFiles;

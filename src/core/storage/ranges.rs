@@ -94,6 +94,12 @@ impl Ranges {
         self.ranges.get(i).filter(|range| range.0 <= from).map_or(from, |range| range.1)
     }
 
+    /// The lowest number from `from` on that is in the set.
+    pub fn first_from(&self, from: u64) -> Option<u64> {
+        let i = self.ranges.partition_point(|range| range.1 <= from);
+        self.ranges.get(i).map(|range| range.0.max(from))
+    }
+
     /// The numbers of this set that are not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {

@@ -6,8 +6,8 @@
 
 use grapevine_storage::{Attempt, Disk, Log, LogId, Position, PriorAttempts, Ranges, SavedMessage};
 
+use super::Channel;
 use super::saved::CHECKED_MAX;
-use super::{Channel, CompactedId};
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
@@ -44,7 +44,8 @@ impl Channel {
     ) -> PriorAttempts {
         let RestoredLog { id, records: log, deferred } = log;
         let InactiveCursor { cursor: saved, pending } = journal;
-        let Progress { finished, mut jobs, mut records, positions } = progress;
+        let Progress { finished, replayed, mut jobs, mut records, positions } = progress;
+        let (replay_from, replayed) = replayed.unwrap_or_default();
         debug_assert!(self.cursors.get(id).is_none() || id == LogId::OWN, "a log is attached once");
 
         // After a power failure a chapter may be shorter. The other replicas send the rest.
@@ -53,10 +54,13 @@ impl Channel {
         // The journal knows of finished records that the replicas may not have heard of.
         let is_known_delayed =
             |it: &SavedMessage| it.deliver_at != 0 && it.position < saved.known_end;
-        records.retain(|it| cursor.will_read(it.position.seq) && !is_known_delayed(it));
+        let is_new = |it: &SavedMessage| cursor.will_read(it.position.seq) && !is_known_delayed(it);
+        records.retain(|it| is_new(it) || replayed.contains(it.position.seq));
+        let mut skipped = finished.clone();
+        skipped.union(&replayed);
         let mut passed = Ranges::from_iter(records.iter().map(|it| seqs_of(it.position)));
-        passed.union(&finished);
-        cursor.resume(&finished, &passed, positions);
+        passed.union(&skipped);
+        cursor.resume(&skipped, &passed, positions);
         self.is_dirty |= cursor.next != saved.next;
         self.has_grown |= saved.known_end != cursor.end;
 
@@ -73,7 +77,7 @@ impl Channel {
                 self.is_dirty = true;
                 continue;
             }
-            if seq >= cursor.next.seq {
+            if seq >= cursor.next.seq && !replayed.contains(seq) {
                 pending_ahead += 1;
                 // The cursor skips the delayed publishes that it knows. Any other pending record
                 // ahead of it would be delivered twice.
@@ -87,6 +91,9 @@ impl Channel {
             }
             self.take_in(&message, now);
         }
+        if !replayed.is_empty() {
+            cursor.add_replay(&replayed, &unfinished, replay_from);
+        }
         // A cursor that was still looking ahead has saved no count of what it had found.
         cursor.deferred_ahead = pending_ahead.max(saved.deferred_ahead);
         if counts_anew {
@@ -98,7 +105,7 @@ impl Channel {
         let lacking = deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq);
         self.add_lacking_deferred(&mut cursor, lacking, &mut unfinished, now);
         let behind = Ranges::from_iter([(log.start().seq, cursor.next.seq)]);
-        self.report_finished_in_journal(id, &behind.without(&unfinished).without(&finished));
+        self.report_finished_in_journal(id, &behind.without(&unfinished).without(&skipped));
         jobs.retain(|&seq, _| seq >= cursor.next.seq || unfinished.contains(seq));
         jobs.retain(|&seq, _| !finished.contains(seq));
         self.put_attached(id, cursor);
@@ -133,8 +140,8 @@ impl Channel {
         let mut added = Ranges::new();
         for publish in publishes {
             let PendingMessage { log_id, position, .. } = publish.pending;
-            let id = CompactedId::new(log_id, publish.pending.stamp());
-            let is_compacted = !log_id.is_chapter() && self.compacted_ids.contains(&id);
+            let is_compacted =
+                !log_id.is_chapter() && self.copies.contains(&publish.pending.stamp());
             if !is_compacted && !unfinished.contains(position.seq) {
                 added.insert(position.seq, position.seq + 1);
                 self.defer_publish(cursor, publish, now);

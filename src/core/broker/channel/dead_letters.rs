@@ -112,7 +112,7 @@ impl Channel {
         cause: DeadCause,
     ) -> bool {
         let Some(cursor) = self.cursors.get(log_id) else { return false };
-        if !cursor.will_deliver(record) {
+        if !cursor.is_unread(record) {
             return false;
         }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_storage::{Disk, Log, LogId, Record};
 
-use super::{Channel, CompactedId};
+use super::Channel;
 use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
@@ -180,11 +180,9 @@ impl Channel {
     /// Whether a message is still pending here, although another node delivers it or has finished
     /// it.
     pub(super) fn is_elsewhere(&self, pending: &PendingMessage) -> bool {
-        pending.log_id.is_chapter()
-            && self
-                .cursors
-                .get(pending.log_id)
-                .is_none_or(|it| it.elsewhere.contains(pending.position.seq))
+        let seq = pending.position.seq;
+        let is_finished = |it: &ChannelCursor| it.elsewhere.contains(seq) && !it.is_replayed(seq);
+        pending.log_id.is_chapter() && self.cursors.get(pending.log_id).is_none_or(is_finished)
     }
 
     /// Registers a delivery; the message is now in flight.
@@ -223,15 +221,10 @@ impl Channel {
             return true;
         }
 
-        // Compaction has moved this message, so the channel has it already. Outside a replay, a
-        // record of another node may have the same id and be another message.
-        let may_be_compacted = !log_id.is_chapter() || record.position < cursor.new_from;
-        if may_be_compacted && !self.compacted_ids.is_empty() {
-            let was_compacted =
-                self.compacted_ids.remove(&CompactedId::new(log_id, Stamp::of(record)));
-            if was_compacted {
-                return true;
-            }
+        // Compaction has moved this message, so the channel has it already.
+        if !self.copies.is_empty() && !log_id.is_chapter() && self.copies.remove(&Stamp::of(record))
+        {
+            return true;
         }
 
         if record.deliver_at == 0 {
@@ -247,7 +240,7 @@ impl Channel {
     }
 
     /// Skips a deferred publish that was read from the log. Returns `false` if it must be delivered
-    /// at once, because the channel was rewound and the delay is over.
+    /// at once, because the channel finds it only after its delay.
     fn skip_deferred(
         &mut self,
         log_id: LogId,
@@ -437,21 +430,22 @@ impl Filling<'_> {
     ) -> io::Result<bool> {
         let Some(log) = logs.get_mut(id) else { return Ok(false) };
         let Some(mut cursor) = channel.cursors.take(id) else { return Ok(false) };
-        let from = cursor.next;
+        let from = (cursor.next, cursor.front());
         let before = self.count;
         let read = self.read(channel, id, &mut log.records, &mut cursor, stop_at, deliver);
-        cursor.waits_for_repair |= cursor.has_unread() && log.records.waits_at(cursor.next);
-        let has_moved = cursor.next != from || cursor.waits_for_repair;
+        cursor.waits_for_repair |= cursor.has_unread() && log.records.waits_at(cursor.front());
+        let has_moved = (cursor.next, cursor.front()) != from || cursor.waits_for_repair;
         channel.cursors.put(id, cursor);
         channel.is_dirty = true;
         self.fresh += self.count - before;
-        if !channel.compacted_ids.is_empty() && channel.cursors.first_unread().is_none() {
-            channel.compacted_ids.clear();
+        if !channel.copies.is_empty() && channel.cursors.first_unread().is_none() {
+            channel.copies.clear();
         }
         read.map(|()| has_moved)
     }
 
-    /// Delivers from one log, up to the next jump, until only `stop_at` more may be delivered.
+    /// Delivers from one log until only `stop_at` more may be delivered. It also ends at the next
+    /// jump, and where the cursor and its replay take turns.
     fn read<D: Disk>(
         &mut self,
         channel: &mut Channel,
@@ -461,8 +455,14 @@ impl Filling<'_> {
         stop_at: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        let until = cursor.take_jumps();
-        let from = cursor.next;
+        let next_jump = cursor.take_jumps();
+        let is_replay = cursor.is_replay_next();
+        let from = cursor.front();
+        let until = match cursor.first_replayed() {
+            Some(_) if is_replay => cursor.end.seq,
+            Some(first) => first.min(next_jump),
+            None => next_jump,
+        };
         let Some(until) = self.reads.limit(id, log, from, until) else {
             self.bytes_left = 0; // the pull ends here, as if it were full
             return Ok(());
@@ -470,7 +470,7 @@ impl Filling<'_> {
         let mut has_stopped_early = false;
         let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
             if let Some(until_id) = self.until_id
-                && cursor.next > from
+                && cursor.front() > from
                 && !id.is_compacted()
             {
                 has_stopped_early = record.id >= until_id || channel.reads_no_further();
@@ -479,15 +479,21 @@ impl Filling<'_> {
                     return ControlFlow::Break(());
                 }
             }
-            self.visit(channel, id, cursor, &record, deliver);
-            if self.wants_more() && self.left > stop_at {
+            if is_replay {
+                self.visit_replayed(channel, id, cursor, &record, deliver);
+            } else {
+                self.visit(channel, id, cursor, &record, deliver);
+            }
+            if self.wants_more() && self.left > stop_at && (!is_replay || cursor.is_replay_next()) {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             }
         })?;
-        if !has_stopped_early {
-            // This skips damaged records too, unless they are waiting for a repair.
+        // This skips damaged records too, unless they are waiting for a repair.
+        if !has_stopped_early && is_replay {
+            cursor.advance_replay(after);
+        } else if !has_stopped_early {
             cursor.next = cursor.next.max(after);
         }
         cursor.take_jumps();
@@ -508,17 +514,55 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
         cursor.next = record.next;
-        let is_copy = self.until_id.is_some() && channel.has_replayed(cursor, record);
-        if is_copy {
+        if self.until_id.is_some() && !cursor.elsewhere.contains(record.position.seq) {
+            channel.last_merged = Some(Stamp::of(record));
+        }
+        if channel.skips(log_id, cursor, record, self.now) {
+            return self.count_skipped(record);
+        }
+        self.offer(channel, log_id, record, false, deliver);
+    }
+
+    fn visit_replayed(
+        &mut self,
+        channel: &mut Channel,
+        log_id: LogId,
+        cursor: &mut ChannelCursor,
+        record: &Record<'_>,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) {
+        let is_replayed = cursor.will_replay(record.position.seq);
+        cursor.advance_replay(record.next);
+        if !is_replayed {
+            self.count_skipped(record);
+        } else if channel.is_copy(record) {
             channel.pending.updates.finish(log_id, record.position.seq, record.next.seq);
+            self.count_skipped(record);
+        } else if record.deliver_at > self.now.wall {
+            let due = self.now.due(record.deliver_at, record.timestamp);
+            channel.defer(PendingMessage::new(log_id, record), due);
+            self.count_skipped(record);
+        } else {
+            self.offer(channel, log_id, record, true, deliver);
         }
-        if is_copy || channel.skips(log_id, cursor, record, self.now) {
-            // Its bytes count, so that a pull ends even if it skips many records.
-            self.bytes_left = self
-                .bytes_left
-                .saturating_sub((record.next.offset - record.position.offset) as usize);
-            return;
-        }
+    }
+
+    /// Counts the bytes of a record, so that a pull ends even if it skips many.
+    const fn count_skipped(&mut self, record: &Record<'_>) {
+        let bytes = record.next.offset - record.position.offset;
+        self.bytes_left = self.bytes_left.saturating_sub(bytes as usize);
+    }
+
+    /// Delivers a record that was just read, unless it must wait for its key.
+    #[inline] // for each delivery
+    fn offer(
+        &mut self,
+        channel: &mut Channel,
+        log_id: LogId,
+        record: &Record<'_>,
+        is_replayed: bool,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) {
         let mut pending = PendingMessage { turn: Turn::Has, ..PendingMessage::new(log_id, record) };
         if self.keeps_bodies {
             pending = pending.with_body(record.body);
@@ -527,12 +571,10 @@ impl Filling<'_> {
             return channel.set_aside(PendingMessage { turn: Turn::Waits, ..pending }, cause);
         }
         if channel.is_ordered() && channel.must_wait(&pending, record, self.key_check) {
-            self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
-            return channel
-                .pass(pending, record.deliver_at == 0 && record.position >= cursor.new_from);
+            self.count_skipped(record);
+            return channel.pass(pending, record.deliver_at == 0 && !is_replayed);
         }
-        let is_replayed = record.position < cursor.new_from;
-        self.take(channel, pending, record.body, Some(record).filter(|_| !is_replayed), deliver);
+        self.take(channel, pending, record.body, (!is_replayed).then_some(record), deliver);
     }
 
     /// Each delivery passes here. A message without a `record` never expires.

@@ -45,8 +45,9 @@ impl Channel {
         is_deferred: bool,
     ) -> bool {
         let Location { log_id, position } = at;
-        let is_unread =
-            self.cursors.get(log_id).is_some_and(|it| it.is_waiting(position, is_deferred));
+        let cursor = self.cursors.get(log_id);
+        let is_unread = cursor
+            .is_some_and(|it| it.is_waiting(position, is_deferred) || it.will_replay(position.seq));
         if is_unread {
             self.cursors.change(log_id, |cursor| cursor.skip_one(position, next));
             self.pending.updates.finish(log_id, position.seq, next.seq);

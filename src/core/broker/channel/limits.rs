@@ -57,7 +57,7 @@ impl Channel {
             let cut = Cut::new(rules, newer, now, steps);
             newer = newer.without(cursor.unread());
             let dropped = self.drop_from(id, &mut log.records, &mut cursor, cut, bytes_left);
-            let keeps_some = cursor.has_unread();
+            let keeps_some = cursor.has_new();
             self.cursors.put(id, cursor);
             dropped?;
             if keeps_some && rules.message_ttl.is_none() {
@@ -78,7 +78,7 @@ impl Channel {
         bytes_left: &mut usize,
     ) -> io::Result<()> {
         while self.limited().overflows(&rules)
-            && let Some((id, until_id)) = self.oldest_unread(logs)
+            && let Some((id, until_id)) = self.oldest_new(logs)
             && let Some(log) = logs.get_mut(id)
             && let Some(mut cursor) = self.cursors.take(id)
         {
@@ -125,9 +125,7 @@ impl Channel {
         bytes_left: &mut usize,
     ) -> io::Result<()> {
         let before = cursor.next;
-        let first_new = cursor.first_new();
-        let has_replay = before < first_new;
-        if !cut.is_too_long() && (has_replay || !cut.may_expire(before, cursor.oldest)) {
+        if !cut.is_too_long() && !cut.may_expire(before, cursor.oldest) {
             return Ok(());
         }
         let mut is_over = false;
@@ -135,11 +133,10 @@ impl Channel {
             let until = cursor.take_jumps();
             let from = cursor.next;
             let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
-                cut.subtract(cursor.first_new(), record.position);
-                let is_replayed = record.position < first_new;
+                cut.subtract(cursor.next, record.position);
                 // A delayed message does not keep those behind it.
                 let is_delayed = record.deliver_at != 0;
-                is_over = *bytes_left == 0 || !(is_replayed || is_delayed || cut.is_due(&record));
+                is_over = *bytes_left == 0 || !(is_delayed || cut.is_due(&record));
                 if is_over {
                     cursor.oldest = Some(Head::new(cursor.next.seq, &record));
                     return ControlFlow::Break(());
@@ -153,13 +150,11 @@ impl Channel {
                 if is_delayed || is_returned(&record) {
                     // The channel finds it only now. Its delivery decides what becomes of it.
                     let due = cut.now.due(record.deliver_at, record.timestamp);
-                    if !is_replayed {
-                        cut.subtract(record.position, record.next);
-                    }
+                    cut.subtract(record.position, record.next);
                     self.defer(PendingMessage::new(id, &record), due);
                 } else {
                     self.pending.updates.finish(id, record.position.seq, record.next.seq);
-                    if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
+                    cut.count(&record);
                 }
                 ControlFlow::Continue(())
             })?;

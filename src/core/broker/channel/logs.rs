@@ -7,16 +7,27 @@ use std::ops::ControlFlow;
 
 use grapevine_storage::{Disk, Log, LogId, Position, PriorAttempts, Ranges, Record};
 
-use super::{Channel, CompactedId};
+use super::Channel;
 use crate::Wakes;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
-use crate::job::{End, Job};
 use crate::pending_messages::Slot;
 use crate::topic::compaction::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX};
 use crate::topic::replication::Updates;
 use crate::topic_log::{DeferredPublish, Location};
+
+/// A position in each of some logs, with the number of records before it that are pending ahead of
+/// a channel's cursor.
+pub(crate) type Ends = BTreeMap<LogId, (Position, u64)>;
+
+fn is_before(
+    ends: &Ends,
+    pending: &PendingMessage,
+    is_older: impl Fn(&PendingMessage) -> bool,
+) -> bool {
+    ends.get(&pending.log_id).map_or_else(|| is_older(pending), |(end, _)| pending.position < *end)
+}
 
 impl Channel {
     /// Receives the messages of a log from `from` up to `to`. Only the first `kept` fit into the
@@ -146,51 +157,54 @@ impl Channel {
         self.is_dirty |= self.cursors.change(log_id, |cursor| cursor.skip(from, to)).is_some();
     }
 
-    /// Drops the unfinished messages before the `ends` of their logs. Each end comes with the
-    /// number of records before it that are pending ahead of the cursor. Of the messages in other
-    /// logs, it drops the ones that `is_older` selects.
+    /// Drops the unfinished messages before the `ends` of their logs. Of the messages in other
+    /// logs, it drops the ones that `is_older` selects. All others stay with their consumers.
     pub(crate) fn drop_older(
         &mut self,
-        ends: &BTreeMap<LogId, (Position, u64)>,
+        ends: &Ends,
         is_older: impl Fn(&PendingMessage) -> bool,
         wakes: &mut Wakes,
     ) {
         for (&log_id, &(end, deferred)) in ends {
             let Some(mut cursor) = self.cursors.take(log_id) else { continue };
-            let unread = cursor.next..end.min(cursor.end);
-            if !unread.is_empty() {
-                cursor.pass(unread.end, deferred);
-                self.report_finished(log_id, 0, unread.end.seq);
+            let end = end.min(cursor.end);
+            if cursor.next < end {
+                cursor.pass(end, deferred);
                 self.is_dirty = true;
             }
+            cursor.end_replay_of(&Ranges::below(end.seq));
+            self.report_finished(log_id, 0, end.seq);
             self.cursors.put(log_id, cursor);
         }
-        let is_dropped = |pending: &PendingMessage| match ends.get(&pending.log_id) {
-            Some((end, _)) => pending.position < *end,
-            None => is_older(pending),
-        };
-        let dropped = self.pending.iter().map(|(_, it)| it).filter(|it| is_dropped(it));
-        let dropped = Vec::from_iter(dropped.cloned());
-        if !dropped.is_empty() {
-            self.keep_pending(|pending| !is_dropped(pending), wakes);
-            for pending in &dropped {
-                self.pending.updates.finish_one(pending);
-            }
-            self.wake_for(self.waiting(), wakes);
+        if ends.get(&LogId::OWN).is_some_and(|(end, _)| *end >= self.began_at) {
+            self.set_began_at(Position::default());
         }
+
+        let is_dropped = |pending: &PendingMessage| is_before(ends, pending, &is_older);
+        let dropped = self.pending.iter().map(|(_, it)| it).filter(|it| is_dropped(it));
+        for pending in Vec::from_iter(dropped.cloned()) {
+            self.pending.updates.finish_one(&pending);
+        }
+        self.withdraw(is_dropped, wakes);
+        self.wake_for(self.waiting(), wakes);
+    }
+
+    /// The number of messages that [`drop_older`](Self::drop_older) would drop.
+    pub(crate) fn count_older(
+        &self,
+        ends: &Ends,
+        is_older: impl Fn(&PendingMessage) -> bool,
+    ) -> u64 {
+        let unread = ends.iter().filter_map(|(&log_id, &(end, deferred))| {
+            Some(self.cursors.get(log_id)?.depth_before(end, deferred))
+        });
+        let pending = self.pending.iter().filter(|(_, it)| is_before(ends, it, &is_older));
+        unread.sum::<u64>() + pending.count() as u64
     }
 
     /// Reports to the replicas that the channel does not need these records.
     pub(crate) fn report_finished(&mut self, log_id: LogId, from: u64, until: u64) {
         self.pending.updates.finish(log_id, from, until);
-    }
-
-    /// Reports that for the selected messages of compacted chapters, which no cursor covers.
-    pub(crate) fn report_compacted(&mut self, is_finished: impl Fn(&PendingMessage) -> bool) {
-        let compacted = self.pending.iter().map(|(_, it)| it).filter(|it| it.log_id.is_compacted());
-        for pending in Vec::from_iter(compacted.filter(|it| is_finished(it)).cloned()) {
-            self.pending.updates.finish_one(&pending);
-        }
     }
 
     /// Stops or resumes the deliveries from a chapter that is being handed over to another node.
@@ -225,21 +239,6 @@ impl Channel {
         self.write_whole();
     }
 
-    /// The records of a log from `from` on that the channel has finished, given that it has got
-    /// all of them up to `end`.
-    pub(crate) fn finished_from(&self, log_id: LogId, from: u64, end: u64) -> Ranges {
-        let cursor = self.cursors.get(log_id);
-        let mut passed = Ranges::below(cursor.map_or(end, |cursor| cursor.next.seq));
-        if let Some(cursor) = cursor {
-            passed.union(&cursor.elsewhere);
-        }
-        let pending = self.pending.iter().filter(|(_, it)| it.log_id == log_id);
-        let mut seqs = Vec::from_iter(pending.map(|(_, it)| it.position.seq));
-        seqs.sort_unstable();
-        let pending = Ranges::from_iter(seqs.into_iter().map(|seq| (seq, seq + 1)));
-        passed.without(&Ranges::below(from)).without(&pending)
-    }
-
     /// Notes messages that are finished at other nodes.
     pub(crate) fn finish_elsewhere(&mut self, log_id: LogId, done: &Ranges) {
         let Some(mut cursor) = self.cursors.take(log_id) else { return };
@@ -248,6 +247,7 @@ impl Channel {
         let deferred = pending.filter(|(_, it)| cursor.will_read(it.position.seq)).count();
         cursor.forget_pending_ahead(done, deferred as u64);
         cursor.finish_elsewhere(done);
+        cursor.end_replay_of(done);
         self.drop_waiting(is_done);
         self.cursors.put(log_id, cursor);
         self.is_dirty = true;
@@ -318,13 +318,13 @@ impl Channel {
         let behind = self.cursors.iter().filter(|(log_id, it)| {
             log_id.is_chapter()
                 && it.reported_until < it.end.seq
-                && it.reported_until < self.floor(*log_id, it.next).seq
+                && it.reported_until < self.floor(*log_id, it.floor()).seq
         });
         for log_id in Vec::from_iter(behind.map(|(log_id, _)| log_id)) {
             let pending = self.pending.places().floor(log_id);
             self.cursors.change(log_id, |cursor| {
-                cursor.reported_until =
-                    pending.map_or(cursor.next, |pending| pending.min(cursor.next)).seq;
+                let floor = cursor.floor();
+                cursor.reported_until = pending.map_or(floor, |pending| pending.min(floor)).seq;
                 let passed = Ranges::below(cursor.reported_until).without(&skipped(log_id));
                 finished.extend(passed.iter().map(|(from, until)| (log_id, from, until)));
             });
@@ -333,6 +333,11 @@ impl Channel {
         let mut all = BTreeMap::<LogId, (Ranges, PriorAttempts)>::new();
         for (log_id, from, until) in finished {
             all.entry(log_id).or_default().0.insert(from, until);
+        }
+        for (&log_id, (done, _)) in &all {
+            if self.cursors.get(log_id).is_some_and(|cursor| cursor.deferred_ahead > 0) {
+                self.cursors.change(log_id, |cursor| cursor.note_finished(done));
+            }
         }
         for (log_id, seq, attempt) in attempts {
             let (done, prior_attempts) = all.entry(log_id).or_default();
@@ -478,88 +483,5 @@ impl Channel {
             }
         }
         Ok(())
-    }
-
-    /// Moves the cursor of a log. `fresh` is the cursor to start from if the channel has finished
-    /// the log and has none.
-    pub(crate) fn go_to(
-        &mut self,
-        log_id: LogId,
-        fresh: ChannelCursor,
-        step: &crate::topic::seek::Step,
-    ) {
-        let mut cursor = self.cursors.take(log_id).unwrap_or(fresh);
-        cursor.go_to(step);
-        self.cursors.put(log_id, cursor);
-        // A checkpoint with only the changes could not take jumps back.
-        self.write_whole();
-    }
-
-    /// Lets the cursors pass the messages that a seek to `targets` has left pending ahead of them.
-    pub(crate) fn note_kept(&mut self, targets: &BTreeMap<LogId, Position>) {
-        if self.is_ordered() {
-            // The older messages of their keys must come first.
-            let is_replayed = |it: &PendingMessage| {
-                !it.is_held && targets.get(&it.log_id).is_some_and(|at| it.position >= *at)
-            };
-            for pending in self.drop_waiting(is_replayed) {
-                self.pending.add_behind(pending);
-            }
-        }
-
-        let is_ahead = |it: &PendingMessage| {
-            let cursor = self.cursors.get(it.log_id).filter(|_| targets.contains_key(&it.log_id));
-            cursor.is_some_and(|cursor| it.position >= cursor.next)
-        };
-        let ahead = self.pending.iter().filter(|(_, it)| is_ahead(it));
-        let mut ahead = Vec::from_iter(ahead.map(|(_, it)| (it.log_id, it.position.seq)));
-        ahead.sort_unstable();
-        for &log_id in targets.keys() {
-            let of_log = ahead.iter().filter(|(id, _)| *id == log_id);
-            let kept = Ranges::from_iter(of_log.map(|&(_, seq)| (seq, seq + 1)));
-            self.cursors.change(log_id, |cursor| {
-                cursor.kept.union(&kept);
-                cursor.deferred_ahead = cursor.kept.count(cursor.next.seq, u64::MAX);
-                cursor.measure_anew();
-            });
-        }
-    }
-
-    /// Forgets the pending messages, except for those that `keeps` selects. Of these, the ones in
-    /// flight become ready again, and their delivery does not count as an attempt.
-    pub(crate) fn keep_pending(
-        &mut self,
-        keeps: impl Fn(&PendingMessage) -> bool,
-        wakes: &mut Wakes,
-    ) {
-        let mut all = Vec::new();
-        for (slot, pending) in self.pending.iter() {
-            let mut pending = pending.clone();
-            let is_running = slot.is_in_flight() && !self.exhausted.contains_key(&pending.id);
-            // Its worker has not failed, so this must not be the end of its last attempt.
-            if is_running && !mutant!(SeekCostsAttempt) {
-                let settle = |job: Job| job.settle(pending.id, End::Recalled, &self.rules).0;
-                pending.job = pending.job.map(settle);
-            }
-            all.push((self.pending.due_at(slot), pending));
-        }
-        self.report_compacted(|pending| !keeps(pending));
-        self.clear_pending(wakes);
-        for (due, pending) in all.into_iter().filter(|(_, pending)| keeps(pending)) {
-            if let Some(due) = due {
-                self.defer(pending, due);
-            } else {
-                self.pending.add_ready(pending);
-            }
-        }
-        self.note_compacted_ids();
-    }
-
-    /// Notes the pending messages in compacted logs and chapters. Their old files may still be
-    /// there for a replay.
-    pub(crate) fn note_compacted_ids(&mut self) {
-        let moved = self.pending.iter().filter(|(_, pending)| pending.log_id.is_compacted());
-        self.compacted_ids =
-            moved.map(|(_, pending)| CompactedId::new(pending.log_id, pending.stamp())).collect();
     }
 }

@@ -291,7 +291,8 @@ impl Channel {
         self.pending.give_turn(oldest_unread, |pending| {
             // A deferred publish must not overtake older messages that are not read yet.
             let cursor = self.cursors.get(pending.log_id);
-            !cursor.is_some_and(|it| pending.position >= it.next && it.has_unread())
+            let is_ahead = cursor.is_some_and(|it| pending.position >= it.next && it.has_new());
+            !is_ahead || self.cursors.is_replayed(pending)
         })
     }
 }

@@ -103,7 +103,7 @@ impl Channel {
 
     /// The channel's whole state, as the journal has it.
     pub(crate) fn saved(&self, now: Now) -> SavedChannel {
-        // After a rewind, a start searches the log for deferred publishes from `known_end` on.
+        // A start searches the log for deferred publishes from `known_end` on.
         let is_searched = |pending: &PendingMessage| {
             let cursor = self.cursors.get(pending.log_id);
             cursor.is_some_and(|it| {
@@ -182,7 +182,7 @@ impl Channel {
                 }
             }
         }
-        channel.note_compacted_ids();
+        channel.note_copies();
         let cursor = ChannelCursor::new(Age::default(), logs.own.high_watermark);
         let own = RestoredLog { id: LogId::OWN, records: &logs.own.records, deferred };
         channel.attach(own, cursor, of_own, Progress::default(), now);
@@ -224,6 +224,9 @@ impl Channel {
             InactiveCursor { cursor, pending: Vec::new() }
         });
         let late_jobs = self.attach(log, cursor, journal, progress, now);
+        if self.cursors.has_replay() {
+            self.note_copies();
+        }
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
         late_jobs

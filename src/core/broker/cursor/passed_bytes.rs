@@ -1,8 +1,8 @@
 //! The bytes ahead of a cursor that do not count towards `max_bytes`, because their records are
 //! finished or pending.
 //!
-//! Files and other nodes know such records only by their seqs. So after a start, a failover or a
-//! seek, a part of the log is *unmeasured*, and all its bytes count. It is read only if that puts
+//! Files and other nodes know such records only by their seqs. So after a start or a failover, a
+//! part of the log is *unmeasured*, and all its bytes count. It is read only if that puts
 //! the channel over its limit.
 
 use std::io;
@@ -69,7 +69,7 @@ impl ChannelCursor {
     /// Whether the channel may count bytes of this log that no waiting message has.
     pub(crate) fn has_unmeasured(&self) -> bool {
         let unmeasured = &self.passed_bytes.unmeasured;
-        unmeasured.start.max(self.first_new()) < unmeasured.end && self.passed_messages() > 0
+        unmeasured.start.max(self.next) < unmeasured.end && self.passed_messages() > 0
     }
 
     /// Reads the unmeasured records, as far as `bytes_left` allows.
@@ -80,7 +80,7 @@ impl ChannelCursor {
     ) -> io::Result<()> {
         while *bytes_left > 0 && self.has_unmeasured() {
             let end = self.passed_bytes.unmeasured.end;
-            let from = self.passed_bytes.unmeasured.start.max(self.first_new());
+            let from = self.passed_bytes.unmeasured.start.max(self.next);
             let mut passed = 0;
             let mut jump_end = None;
             let after = log.read(from, end.seq, &mut |record| {

@@ -260,7 +260,7 @@ impl<D: Disk> Topic<D> {
             {
                 continue;
             }
-            let heads = self.channels.values().filter_map(|it| Some(it.cursors().get(id)?.next));
+            let heads = self.channels.values().filter_map(|it| Some(it.cursors().get(id)?.floor()));
             let head = heads.fold(log.high_watermark, Position::min);
             let is_forced = !log.is_open() && too_many.contains(&id);
             // A writer takes back only its own chapters, so its next messages would overtake any

@@ -9,6 +9,7 @@ use grapevine_storage::{Disk, Log, LogId, Position};
 
 use super::gauge::first_at;
 use super::returned::stamp_of_entry;
+use crate::channel::Ends;
 use crate::chapter::Role;
 use crate::clock::{Now, Stamp};
 use crate::in_flight::PendingMessage;
@@ -55,10 +56,8 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<()> {
-        let mut ends = BTreeMap::new();
-        for (id, end) in self.ends_of_older(cutoff, now)? {
-            ends.insert(id, (end, self.count_deferred_ahead(channel, id, end)?));
-        }
+        let ends = self.ends_of_older(cutoff, now)?;
+        let ends = self.ends_in(channel, ends);
         let steps = self.settings.clock_steps.clone();
         let is_older = |it: &PendingMessage| steps.published(it.stamp(), now) < cutoff;
         let returned = self.returned_since(channel, cutoff, is_older);
@@ -71,6 +70,20 @@ impl<D: Disk> Topic<D> {
             self.next_due = self.next_due.min(channel.next_due());
         }
         Ok(())
+    }
+
+    /// Completes the `ends` of some logs for one channel.
+    pub(super) fn ends_in(
+        &mut self,
+        channel: &str,
+        ends: impl IntoIterator<Item = (LogId, Position)>,
+    ) -> Ends {
+        let mut all = Ends::new();
+        for (id, end) in ends {
+            // If the log cannot be read, a depth that is too high hides no message.
+            all.insert(id, (end, self.count_deferred_ahead(channel, id, end).unwrap_or(u64::MAX)));
+        }
+        all
     }
 
     /// How many of a cursor's records before `end` it counts as pending ahead. Some of them may be

@@ -1,5 +1,5 @@
 //! Gives chapters back to replication that the other nodes have forgotten. Only then can their
-//! retained or replayed messages move to another node.
+//! retained messages, or those of a late channel, move to another node.
 
 use grapevine_storage::{ChapterName, Disk, Ranges, Reader};
 
@@ -8,7 +8,7 @@ use crate::{KnownChapter, Now, Role, Topic};
 
 impl<D: Disk> Topic<D> {
     /// The forgotten chapters that need replicas again. Some were finished before the topic had a
-    /// retention, or under release 0.2.0. Others have a replay, which must outlast this node.
+    /// retention, or under release 0.2.0. A late channel has got messages of others.
     pub fn forgotten_to_replicate(&mut self, now: Now) -> Vec<ChapterName> {
         let mut names = Vec::new();
         for id in self.logs.oldest_first(|_, log| log.role() == Some(Role::LocalOnly)) {
@@ -26,7 +26,7 @@ impl<D: Disk> Topic<D> {
         names
     }
 
-    /// The new state of such a chapter. Its channels have finished all that they do not replay.
+    /// The new state of such a chapter.
     pub fn state_of_forgotten(&self, name: ChapterName) -> Option<KnownChapter> {
         let id = self.logs.id_of(name)?;
         let log = self.logs.get(id).filter(|log| log.role() == Some(Role::LocalOnly))?;

@@ -121,7 +121,7 @@ impl<D: Disk> Topic<D> {
 /// the records that [`Channel::first_waiting`] has read.
 fn first_undelayed(channel: &Channel) -> Option<Stamp> {
     let cursor = channel.cursors().first_unread().and_then(|id| channel.cursors().get(id));
-    let cursor = cursor.filter(|it| it.depth() > 0 && !it.is_replaying());
+    let cursor = cursor.filter(|it| it.depth() > 0 && !it.is_replay_next());
     let unread = cursor.and_then(|it| it.oldest).filter(|head| !head.is_deferred);
     let queued = channel.pending().key_queues().and_then(KeyQueues::oldest);
     let queued = queued.filter(|pending| pending.turn == Turn::Fresh);

@@ -5,11 +5,11 @@
 //! the messages of the gap as pending ones, so that its cursor does not move back.
 
 use std::io;
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{ChapterName, Disk, LogId, Position, ReplayMark};
+use grapevine_storage::{ChapterName, Disk, LogId, Position, Ranges, ReplayMark};
 use tracing::warn;
 
 use super::cutoff::end_of_older;
@@ -19,8 +19,7 @@ use crate::clock::Now;
 use crate::cursor::ChannelCursor;
 use crate::in_flight::PendingMessage;
 use crate::topic::{Topic, Wakes};
-use crate::topic_log::{Age, DeferredPublish, TopicLog};
-use crate::{Coverage, Seek, Target};
+use crate::topic_log::{DeferredPublish, TopicLog};
 
 /// A late channel gets no older message. That limits what a wrong clock adds to it.
 pub const CATCH_UP_MAX: Duration = Duration::from_secs(3600);
@@ -147,7 +146,7 @@ impl<D: Disk> Topic<D> {
         let from = self.first_released_since(LogId::OWN, since, now)?;
         if let Some(created) = self.channels.get_mut(&channel.name).filter(|_| is_new) {
             created.set_lacks_before(created.lacks_before().and(Some(since)));
-            self.begin_earlier(&channel.name, from, now, wakes);
+            self.begin_earlier(&channel.name, (LogId::OWN, from), now, wakes);
             return self.replay_chapters(&channel.name, Gap { since, until: None }, now, wakes);
         }
 
@@ -156,8 +155,8 @@ impl<D: Disk> Topic<D> {
         if rules.in_order == Some(true) || rules.drops() {
             return Ok(());
         }
-        let until = self.end_of_gap(&channel.name);
-        self.fill_gap(&channel.name, from..until, now, wakes)?;
+        let began_at = self.channels[&channel.name].began_at();
+        self.fill_gap(&channel.name, (LogId::OWN, from), began_at.seq, now, wakes)?;
         // The caller may have looked before this process added the channel, with a later time.
         let added_from = self.channels[&channel.name].lacks_before().filter(|it| *it < now.wall);
         let gap = Gap { since, until: channel.lacks_before.or(added_from) };
@@ -184,28 +183,34 @@ impl<D: Disk> Topic<D> {
         Ok(first.max(start).max(log.emptied_until).min(log.high_watermark))
     }
 
-    /// Lets a channel that has just been added begin at `from` in the own log.
-    fn begin_earlier(&mut self, name: &ChannelName, from: Position, now: Now, wakes: &mut Wakes) {
-        let high_watermark = self.logs.own.high_watermark;
-        let Some(channel) = self.channels.get_mut(name).filter(|_| from < high_watermark) else {
-            return;
-        };
-        debug_assert_eq!(channel.unfinished(), 0, "a cursor begins early only in a new channel");
+    /// Lets a channel begin at an earlier position in a log of which it has got nothing.
+    fn begin_earlier(
+        &mut self,
+        name: &ChannelName,
+        (id, from): (LogId, Position),
+        now: Now,
+        wakes: &mut Wakes,
+    ) {
+        let log = self.logs.get_mut(id).filter(|log| from < log.high_watermark);
+        let Some((log, channel)) = log.zip(self.channels.get_mut(name)) else { return };
+        debug_assert_eq!(channel.unfinished_in(id), 0, "only a new cursor begins early");
 
-        let mut cursor = ChannelCursor::new(Age::default(), from);
-        cursor.end = high_watermark;
-        cursor.deferred_from = high_watermark;
-        channel.add_released(LogId::OWN, cursor, wakes);
-        channel.set_began_at(from);
+        let mut cursor = ChannelCursor::new(log.age(), from);
+        cursor.end = log.high_watermark;
+        cursor.deferred_from = log.high_watermark;
+        channel.add_released(id, cursor, wakes);
+        if id == LogId::OWN {
+            channel.set_began_at(from);
+        }
 
         // Until the search has ended, a crash resets deferred messages. So the usual gap is
         // searched before its first delivery, and the rounds go on with a long one.
-        look_ahead_in(channel, LogId::OWN, &mut self.logs.own.records, now);
+        look_ahead_in(channel, id, &mut log.records, now);
         self.next_due = self.next_due.min(channel.next_due());
     }
 
-    /// Gives a channel the messages that chapters have got in a gap. Only a replay can do that,
-    /// because the replicas must hear of it.
+    /// Gives a channel the messages that chapters have got in a gap. That takes a replay, as long
+    /// as replicas must hear of it.
     fn replay_chapters(
         &mut self,
         name: &ChannelName,
@@ -266,24 +271,25 @@ impl<D: Disk> Topic<D> {
             return Ok(());
         }
 
-        let target = Target::Time(gap.since);
-        // A chapter takes each mark once, and a coarse clock gives two gaps the same time.
-        let mut marks = (now.wall..).map(|at| ReplayMark::new(name, at));
-        let mark =
-            marks.find(|it| !chapter.replays.contains(*it)).expect("a chapter has few marks");
-        let mut seek = Seek::recorded(target, false, mark, Coverage::Chapter(chapter.name));
-        seek.set_found(id, from);
-        if let Some(seq) = received_from {
-            seek.spare(self.channels[name].finished_from(id, seq, log.high_watermark.seq));
+        let high_watermark = log.high_watermark;
+        if chapter.role == Role::Primary {
+            // A chapter takes each mark once, and a coarse clock gives two gaps the same time.
+            let mut marks = (now.wall..).map(|at| ReplayMark::new(name, at));
+            let mark =
+                marks.find(|it| !chapter.replays.contains(*it)).expect("a chapter has few marks");
+            // Without a policy, this retention ends with the replay.
+            let chapter = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut());
+            if let Some(chapter) = chapter.filter(|it| !it.is_retained()) {
+                chapter.retain_from(from.seq, high_watermark.seq);
+            }
+            let received = Ranges::from_iter(received_from.map(|seq| (seq, u64::MAX)));
+            self.replay(name, (id, from), &received, mark, now, wakes);
+        } else if self.channels.get(name).is_some_and(|it| it.cursors().get(id).is_some()) {
+            let until = received_from.unwrap_or(end.unwrap_or(high_watermark).seq);
+            self.fill_gap(name, (id, from), until, now, wakes)?;
+        } else {
+            self.begin_earlier(name, (id, from), now, wakes);
         }
-        // Only the replay of retained records goes on at the next primary. Without a policy, the
-        // retention ends with the replay.
-        if let Some(TopicLog { chapter: Some(chapter), high_watermark, .. }) = self.logs.get_mut(id)
-            && !chapter.is_retained()
-        {
-            chapter.retain_from(from.seq, high_watermark.seq);
-        }
-        self.seek(name, &seek, now, wakes);
         if let Some(chapter) = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut()) {
             chapter.set_received_from(name, from.seq);
         }
@@ -297,30 +303,30 @@ impl<D: Disk> Topic<D> {
         );
     }
 
-    /// The position in the own log from which a channel has got the messages.
-    fn end_of_gap(&self, name: &ChannelName) -> Position {
-        let channel = &self.channels[name];
-        let next = channel.cursors().get(LogId::OWN).map(|it| it.next).unwrap_or_default();
-        channel.began_at().min(channel.floor(LogId::OWN, next))
-    }
-
-    /// Makes the messages of a range of the own log pending in a channel that has not had them.
+    /// Makes the messages of a log pending in a channel that has not had them, from a position up
+    /// to the seq `until`.
     fn fill_gap(
         &mut self,
         name: &ChannelName,
-        gap: Range<Position>,
+        (id, from): (LogId, Position),
+        until: u64,
         now: Now,
         wakes: &mut Wakes,
     ) -> io::Result<()> {
-        let Some(channel) = self.channels.get_mut(name).filter(|_| !gap.is_empty()) else {
+        let Some((log, channel)) = self.logs.get_mut(id).zip(self.channels.get_mut(name)) else {
             return Ok(());
         };
+        let next = channel.cursors().get(id).map(|cursor| cursor.next).unwrap_or_default();
+        let until = until.min(channel.floor(id, next).seq);
+        if from.seq >= until {
+            return Ok(());
+        }
         let mut ready = Vec::new();
         let mut deferred = Vec::new();
-        self.logs.own.records.read(gap.start, gap.end.seq, &mut |record| {
-            match DeferredPublish::of(LogId::OWN, &record, now) {
+        log.records.read(from, until, &mut |record| {
+            match DeferredPublish::of(id, &record, now) {
                 Some(publish) => deferred.push(publish),
-                None => ready.push(PendingMessage::new(LogId::OWN, &record)),
+                None => ready.push(PendingMessage::new(id, &record)),
             }
             if ready.len() + deferred.len() < GAP_MESSAGES_MAX {
                 ControlFlow::Continue(())
@@ -328,7 +334,7 @@ impl<D: Disk> Topic<D> {
                 ControlFlow::Break(())
             }
         })?;
-        let left_out = (gap.end.seq - gap.start.seq).saturating_sub(GAP_MESSAGES_MAX as u64);
+        let left_out = (until - from.seq).saturating_sub(GAP_MESSAGES_MAX as u64);
         if left_out > 0 {
             warn!(
                 topic = %self.name, channel = %name, messages = left_out,
@@ -337,7 +343,9 @@ impl<D: Disk> Topic<D> {
         }
 
         channel.receive_missed(ready, deferred, wakes);
-        channel.set_began_at(gap.start);
+        if id == LogId::OWN {
+            channel.set_began_at(from);
+        }
         self.next_due = self.next_due.min(channel.next_due());
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! The limits of queues, which refuse publishes or drop old messages.
 //!
 //! A queue is a channel or the backlog of a topic. Its size counts only the messages that no
-//! consumer has had and no channel has deferred. Replayed messages do not count either. A replay
-//! ends early if new messages fill the queue, because the oldest messages are dropped first.
+//! consumer has had and no channel has deferred. Replayed messages do not count either, and no
+//! limit drops them.
 //! `gathered` has the exception for a backlog that a home has received.
 
 use std::io;

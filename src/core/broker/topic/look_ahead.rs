@@ -40,8 +40,7 @@ pub(super) fn look_ahead_in<D: Disk>(
     log: &mut Log<D>,
     now: Now,
 ) -> bool {
-    // A replay delivers old deferred publishes in the order of the log.
-    let is_due = |it: &&ChannelCursor| it.is_behind_deferred() && !it.is_replaying();
+    let is_due = |it: &&ChannelCursor| it.is_behind_deferred();
     let Some(cursor) = channel.cursors().get(id).filter(is_due) else { return false };
     let from = cursor.known_end();
     let mut until: Position = from;

@@ -127,9 +127,11 @@ impl<D: Disk> Topic<D> {
         }
         let wants_deferred = state == MessageState::Deferred;
         for id in channel.cursors().with_unread() {
-            // A channel that was rewound finds deferred messages only as it reads.
-            let cursor =
-                channel.cursors().get(id).filter(|it| !wants_deferred || it.is_behind_deferred());
+            // A replay finds deferred messages only as it reads, and so may a new primary.
+            let may_have_any = |it: &&ChannelCursor| {
+                !wants_deferred || it.is_behind_deferred() || it.first_replayed().is_some()
+            };
+            let cursor = channel.cursors().get(id).filter(may_have_any);
             if let Some((cursor, log)) = cursor.zip(self.logs.get_mut(id)) {
                 peek.read_ahead(cursor, &mut log.records, now, wants_deferred)?;
             }
@@ -177,8 +179,10 @@ impl<'a> Peek<'a> {
         now: Now,
         wants_deferred: bool,
     ) -> io::Result<()> {
-        let mut jumps = cursor.jumps.iter().peekable();
-        let mut next = cursor.next;
+        // A replay gets the records that the cursor skips.
+        let mut jumps =
+            cursor.jumps.iter().filter(|_| cursor.first_replayed().is_none()).peekable();
+        let mut next = cursor.floor();
         let high_watermark = cursor.end;
         while self.wants_more() {
             while let Some(jump) = jumps.next_if(|jump| jump.at <= next.seq) {
@@ -191,15 +195,8 @@ impl<'a> Peek<'a> {
             }
             let after = log.read(next, until, &mut |record: Record<'_>| {
                 self.count_read(record.body.len() + 1);
-                let is_shown = match record.deliver_at {
-                    _ if cursor.elsewhere.contains(record.position.seq) => false,
-                    _ if cursor.kept.contains(record.position.seq) => false,
-                    0 => !wants_deferred,
-                    due => {
-                        cursor.lacks_deferred_at(record.position)
-                            && (due > now.wall) == wants_deferred
-                    }
-                };
+                let is_shown =
+                    cursor.is_unread(&record) && (record.deliver_at > now.wall) == wants_deferred;
                 if is_shown && (self.wants)(record.id, record.body) {
                     let mut seen = Seen::of(record.id, record.timestamp);
                     seen.due = if wants_deferred { record.deliver_at } else { 0 };

@@ -1,4 +1,4 @@
-//! What a topic does for the replays that the cluster has recorded, besides the seek itself.
+//! Replays, which give a channel the retained messages of chapters again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,12 +6,14 @@ use std::time::Duration;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{ChapterName, Disk, Finished, LogId, Position, Ranges, ReplayMark};
 
+use crate::Channel;
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::Now;
+use crate::cursor::ChannelCursor;
 use crate::replay_marks::finished_replays;
 use crate::topic::failover::find_record;
 use crate::topic::{Topic, Wakes};
-use crate::{Coverage, Seek, Target};
+use crate::topic_log::TopicLog;
 
 /// Longest time that a channel with `in_order` waits for the next chapter of its replay. That may
 /// be stuck at a node without disk space, and new messages must not wait for ever.
@@ -96,33 +98,64 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Ends the replays of the chapters that are `is_finished` for their replicas. Call this while
-    /// another node is the home.
-    ///
-    /// Such a chapter is not handed over, and it is not forgotten while one of its replicas is
-    /// away. Nobody could get its replay, and a drain would wait for it.
-    pub fn end_stranded_replays(&mut self, is_finished: impl Fn(ChapterName) -> bool) {
-        for id in self.logs.oldest_first(|_, log| log.role() == Some(Role::Primary)) {
-            let Some(chapter) = self.logs.get(id).and_then(|log| log.chapter.as_ref()) else {
-                continue;
-            };
-            let name = chapter.name;
-            // While the replicas retain any record, the chapter is not finished for them. It then
-            // moves with its replays.
-            if !is_finished(name) {
-                continue;
-            }
-            let all = Ranges::below(self.end_of(id).seq);
-            for (_, channel) in self.channels.iter_mut().filter(|(it, _)| !it.is_ephemeral()) {
-                if channel.unfinished_in(id) > 0 && !channel.has_in_flight(id) {
-                    topic_decision!(
-                        self.name,
-                        "ends a replay of chapter {name}, because another node is the home"
-                    );
-                    channel.finish_elsewhere(id, &all);
-                }
-            }
+    /// The records of a log that a replay `from` a position gives to a channel.
+    pub(super) fn replayable(&self, channel: &Channel, id: LogId, from: Position) -> Ranges {
+        let Some(TopicLog { records, high_watermark, chapter: Some(chapter), .. }) =
+            self.logs.get(id)
+        else {
+            return Ranges::new();
+        };
+        if !chapter.is_retained() && !self.retains_in_chapters() {
+            return Ranges::new();
         }
+        let finished = channel.finished_in(id, high_watermark.seq);
+        finished.without(&chapter.left_out_of_replay(from.seq)).without(&records.skipped())
+    }
+
+    /// Gives a channel the retained records of a chapter again, from a position on and without the
+    /// `spared` ones. Its replicas hear of that with the next updates.
+    pub(super) fn replay(
+        &mut self,
+        name: &ChannelName,
+        (id, from): (LogId, Position),
+        spared: &Ranges,
+        mark: ReplayMark,
+        now: Now,
+        wakes: &mut Wakes,
+    ) {
+        // What the channel has finished so far must not count for the replay.
+        self.collect_updates();
+        let Some(channel) = self.channels.get(name).filter(|_| !name.is_ephemeral()) else {
+            return;
+        };
+        let records = self.replayable(channel, id, from).without(spared);
+        let retains = self.retains_in_chapters();
+        let Some(log) = self.logs.get_mut(id) else { return };
+        let (age, end) = (log.age(), log.high_watermark);
+        let Some(chapter) = &mut log.chapter else { return };
+        if retains && chapter.role == Role::LocalOnly {
+            let chapter = chapter.name;
+            topic_decision!(self.name, "replays chapter {chapter} once it has a state again");
+            return;
+        }
+        if retains {
+            // The retention may be newer than the chapter's last updates.
+            chapter.retain_from(log.records.start().seq, end.seq);
+        }
+        if chapter.role != Role::Primary || !chapter.is_retained() {
+            return chapter.replays.skip(mark);
+        }
+
+        let mut left_out = chapter.left_out_of_replay(from.seq);
+        left_out.union(spared);
+        chapter.begin_replay(name, left_out, end.seq, mark);
+        let channel = self.channels.get_mut(name).expect("the channel was just found");
+        if channel.cursors().get(id).is_none() {
+            let mut cursor = ChannelCursor::new(age, end);
+            cursor.is_handed_over = chapter.is_suspended;
+            channel.set_cursor(id, cursor);
+        }
+        channel.replay(id, &records, from, now, wakes);
     }
 
     /// Goes on with a replay of a chapter that another primary has begun, and of which this node
@@ -148,9 +181,8 @@ impl<D: Disk> Topic<D> {
         };
 
         // If the log cannot be read, it is better to begin too early.
-        let first = find_record(&mut log.records, done.first_missing(0));
-        let mut seek = Seek::recorded(Target::Oldest, false, mark, Coverage::Chapter(chapter.name));
-        seek.set_found(id, first.unwrap_or(Position::default()));
-        self.seek(&channel, &seek, now, wakes);
+        let first = find_record(&mut log.records, done.first_missing(0)).unwrap_or_default();
+        let from = first.max(log.records.start()).min(log.high_watermark);
+        self.replay(&channel, (id, from), done, mark, now, wakes);
     }
 }

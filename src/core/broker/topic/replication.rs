@@ -319,8 +319,7 @@ impl<D: Disk> Topic<D> {
                 Some(channel) if chapter.is_listed(name) => {
                     channel.finish_elsewhere(id, &done.without(&compacting));
                 }
-                // The channel was only replaying the chapter, so it starts over as a listed
-                // channel.
+                // The channel has come late to the chapter, so it starts over as a listed one.
                 Some(channel) => {
                     channel.leave_log(id, wakes);
                     chapter.apply_remote_progress(name, done);

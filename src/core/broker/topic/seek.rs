@@ -1,9 +1,5 @@
-//! Seeking moves a channel to another point in the topic, which is one position in each log.
-//!
-//! A channel that is rewound gets finished messages again, as far as the files still have them. It
-//! finds the deferred publishes among them as it reads, because a search would read the whole log
-//! under the topic's lock. Until the channel has passed them, its checkpoints tell the next start
-//! to search there. Messages that were deferred in the meantime may then be delivered twice.
+//! A seek gives a channel the messages from a point in the topic on, which is one position in each
+//! log. It [replays](super::replays) the finished ones, and may drop the unfinished ones before.
 
 mod compacted;
 
@@ -11,13 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_protocol::ChannelName;
-use grapevine_storage::{ChapterName, Disk, Jump, LogId, Position, Ranges, Record, ReplayMark};
+use grapevine_storage::{ChapterName, Disk, LogId, Position, Ranges, Record, ReplayMark};
 
-use crate::Channel;
+use crate::channel::Ends;
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Now, Stamp};
-use crate::cursor::{ChannelCursor, CountedRanges};
 use crate::in_flight::PendingMessage;
 use crate::topic::{Topic, Wakes};
 use crate::topic_log::{Location, TopicLog};
@@ -75,8 +69,6 @@ pub struct Seek {
     /// The compacted logs, and the returned letters, that the request was not about.
     spared_logs: BTreeSet<LogId>,
     spared_letters: BTreeSet<Location>,
-    /// In a seek of one chapter, the records that the channel does not get again.
-    spared_records: Ranges,
 }
 
 /// The search in one log.
@@ -97,19 +89,6 @@ impl Search {
     }
 }
 
-/// A seek in one log: the new position, the current position and the high watermark.
-pub(crate) struct Step {
-    to: Position,
-    /// The target of the seek. It is after `to` if the channel has yet to read up to it.
-    target: Position,
-    /// The channel has all deferred publishes that it needs before this position.
-    deferred_until: Position,
-    next: Position,
-    end: Position,
-    /// The records that the channel does not get again.
-    repeats: Ranges,
-}
-
 impl Seek {
     /// Creates a seek to `target`. Unfinished messages before the target are dropped only with
     /// `drops`, or for [`Target::Newest`].
@@ -123,7 +102,6 @@ impl Seek {
             searches: BTreeMap::new(),
             spared_logs: BTreeSet::new(),
             spared_letters: BTreeSet::new(),
-            spared_records: Ranges::new(),
         }
     }
 
@@ -131,17 +109,6 @@ impl Seek {
     /// have its `mark` already.
     pub fn recorded(target: Target, drops: bool, mark: ReplayMark, coverage: Coverage) -> Self {
         Self { mark: Some(mark), coverage, ..Self::new(target, drops) }
-    }
-
-    /// Leaves finished records out of the seek of one chapter.
-    pub(super) fn spare(&mut self, records: Ranges) {
-        debug_assert!(matches!(self.coverage, Coverage::Chapter(_)), "seqs are those of one log");
-        self.spared_records = records;
-    }
-
-    /// Ends the search in a log whose position is known.
-    pub(super) fn set_found(&mut self, id: LogId, from: Position) {
-        self.searches.insert(id, Search { is_over: true, ..Search::new(from) });
     }
 
     /// Ends the search in a log that cannot be read. The channel goes to where that has got, which
@@ -162,6 +129,14 @@ impl Seek {
             return false;
         }
         self.coverage == Coverage::AllLogs || self.coverage == Coverage::Chapter(chapter.name)
+    }
+
+    /// Whether a pending message is dropped, in a log that was not searched.
+    fn drops_unsearched(&self, pending: &PendingMessage) -> bool {
+        if pending.log_id.is_compacted() {
+            return self.drops_compacted(pending);
+        }
+        self.coverage == Coverage::AllLogs && self.target.is_after(pending.stamp())
     }
 
     /// The id and the publish time of the first message at the position that was found.
@@ -241,47 +216,25 @@ impl<D: Disk> Topic<D> {
     }
 
     /// What [`seek`](Self::seek) would do, or `None` if there is no such channel.
-    pub fn preview(&self, channel: &str, seek: &Seek) -> Option<Moved> {
-        let channel = self.channels.get(channel).filter(|_| !self.is_exiting)?;
-        let before = channel.unfinished();
-        let steps = self.steps(channel, seek);
-        let mut waiting = channel.cursors().depth();
-        let mut dropped = 0;
-        let mut unread = BTreeMap::new();
-        for (&id, step) in &steps {
-            let mut passed = step.to.seq.saturating_sub(step.next.seq);
-            let mut to_read = Ranges::from_iter([(step.to.seq, step.end.seq)]);
-            if let Some(cursor) = channel.cursors().get(id) {
-                let of_jump = |at, to: u64| to.min(step.to.seq).saturating_sub(at);
-                let skipped: u64 = cursor.jumps.iter().map(|it| of_jump(it.at, it.to.seq)).sum();
-                let finished = cursor.elsewhere.count(step.next.seq, step.to.seq);
-                passed = passed.saturating_sub(skipped + finished);
-                waiting -= cursor.depth();
-                // The channel may have yet to read up to the target. Nothing is replayed there.
-                to_read = to_read.without(&cursor.passes_before(step.target.seq));
-            }
-            let to_read = to_read.without(&step.repeats);
-            waiting += to_read.count(0, u64::MAX);
-            unread.insert(id, to_read);
-            dropped += passed;
-        }
-        for (_, pending) in channel.pending().iter() {
-            let step = steps.get(&pending.log_id);
-            if steps.is_empty() && !pending.log_id.is_compacted() || seek.keeps(pending, step) {
-                let to_read = unread.get(&pending.log_id);
-                let is_counted = to_read.is_some_and(|it| it.contains(pending.position.seq));
-                waiting += u64::from(!is_counted);
-            } else {
-                dropped += u64::from(step.is_none_or(|it| pending.position < it.next.min(it.to)));
-            }
-        }
-        let dropped = dropped.min(before);
-        Some(Moved { again: (waiting + dropped).saturating_sub(before), dropped, waiting })
+    pub fn preview(&mut self, channel: &str, seek: &Seek) -> Option<Moved> {
+        self.collect_updates();
+        let ends = self.ends_of_dropped(channel, seek);
+        let found = self.channels.get(channel).filter(|_| !self.is_exiting)?;
+        let dropped = found.count_older(&ends, |it| seek.drops && seek.drops_unsearched(it));
+        let again = self.targets(seek).into_iter().map(|(id, from)| {
+            self.replayable(found, id, from)
+                .count(0, self.logs.get(id).map_or(0, |it| it.high_watermark.seq))
+        });
+        let again = again.sum();
+        Some(Moved {
+            again,
+            dropped,
+            waiting: (found.unfinished() + again).saturating_sub(dropped),
+        })
     }
 
-    /// Moves a channel to the position that [`search`](Self::search) has found. The channel gets
-    /// all messages from there on, and those in flight are taken from their consumers. Returns
-    /// `None` if there is no such channel.
+    /// Gives a channel the messages from the position on that [`search`](Self::search) has found.
+    /// Returns `None` if there is no such channel.
     pub fn seek(
         &mut self,
         channel: &str,
@@ -289,78 +242,24 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> Option<Moved> {
-        let name = self.channels.get_key_value(channel)?.0.clone();
+        let name = self.channels.get_key_value(channel).filter(|_| !self.is_exiting)?.0.clone();
         let seek = &self.spare_compacted(&name, seek);
-        let moved = self.preview(channel, seek)?;
-        let steps = self.steps(self.channels.get(channel)?, seek);
-        if !name.is_ephemeral() {
-            self.begin_replay(&name, seek, now);
+        let ends = self.ends_of_dropped(channel, seek);
+        let found = self.channels.get_mut(channel)?;
+        let before = found.unfinished();
+        if seek.drops {
+            found.drop_older(&ends, |it| seek.drops_unsearched(it), wakes);
         }
-        if steps.is_empty() && !self.drops_in_compacted(seek) {
-            return Some(moved);
-        }
+        let kept = found.unfinished();
 
-        let channel = self.channels.get_mut(channel)?;
-        for (&id, step) in &steps {
-            let log = self.logs.get(id).expect("a step is in a log");
-            let mut fresh = ChannelCursor::new(log.age(), step.end);
-            fresh.is_handed_over = log.chapter.as_ref().is_some_and(|it| it.is_suspended);
-            channel.go_to(id, fresh, step);
-            channel.report_finished(id, 0, if seek.drops { step.to.seq } else { 0 });
-        }
-
-        let keeps = |pending: &PendingMessage| seek.keeps(pending, steps.get(&pending.log_id));
-        channel.note_unfinished(|pending| !keeps(pending));
-        match seek.coverage {
-            Coverage::AllLogs => channel.keep_pending(keeps, wakes),
-            Coverage::Chapter(_) => {
-                channel.report_compacted(|pending| !keeps(pending));
-                // Consumers are at work on the rest of the replay, and must not get that twice.
-                channel.withdraw(|pending| !keeps(pending), wakes);
-                channel.note_compacted_ids();
-                // A chapter that was finished when it arrived has woken no consumer.
-                channel.wake_for(channel.waiting(), wakes);
-            }
-        }
-        channel.note_kept(&steps.iter().map(|(&id, step)| (id, step.target)).collect());
-        channel.forget_last_replayed();
-        debug_assert_eq!(moved.waiting, channel.unfinished(), "a seek reports what it leaves");
-        channel.expire(now, wakes);
-        self.next_due = self.next_due.min(channel.next_due());
-        Some(moved)
-    }
-
-    /// Lets channels go on with their replays of a chapter that was just added. `ends` says
-    /// where each of them ends.
-    pub(crate) fn resume_replays(&mut self, name: ChapterName, ends: &[(ChannelName, Position)]) {
-        let Some(id) = self.logs.id_of(name) else { return };
-        for (channel, end) in ends {
-            if let Some(channel) = self.channels.get_mut(channel) {
-                channel.resume_replay(id, *end);
-            }
-        }
-    }
-
-    /// Marks the chapters of a seek, and tells their replicas what the channel gets again.
-    fn begin_replay(&mut self, name: &ChannelName, seek: &Seek, now: Now) {
-        // What the channel has finished so far must not count for the replay.
-        self.collect_updates();
-
-        let retains = self.retains_in_chapters();
-        let mark = seek.mark.unwrap_or_else(|| ReplayMark::new(name, now.wall));
-        for (id, target) in self.targets(seek) {
-            let Some(log) = self.logs.get_mut(id) else { continue };
-            let Some(chapter) = &mut log.chapter else { continue };
-            let end = log.high_watermark.seq;
-            if retains {
-                // The retention may be newer than the chapter's last updates.
-                chapter.retain_from(log.records.start().seq, end);
-            }
-            let mut left_out = Ranges::below(target.seq);
-            left_out.union(&seek.spared_records);
-            chapter.begin_replay(name, left_out, end, mark);
+        let mark = seek.mark.unwrap_or_else(|| ReplayMark::new(&name, now.wall));
+        for (id, from) in self.targets(seek) {
+            self.replay(&name, (id, from), &Ranges::new(), mark, now, wakes);
         }
         self.mark_compacted(seek, mark);
+        let waiting = self.channels.get(channel)?.unfinished();
+        let again = waiting.saturating_sub(kept);
+        Some(Moved { again, dropped: before.saturating_sub(kept), waiting })
     }
 
     /// The position of the target in each log that a seek covers.
@@ -368,101 +267,15 @@ impl<D: Disk> Topic<D> {
         let mut targets = Vec::new();
         for (&id, search) in &seek.searches {
             let Some(log) = self.logs.get(id).filter(|log| seek.covers(id, log)) else { continue };
-            // A node that is not the home cannot pass on what the other nodes have forgotten.
-            if self.is_closed() && log.role() == Some(Role::LocalOnly) {
-                continue;
-            }
             // Files may have been removed since the search.
             targets.push((id, search.from.max(log.replay_start()).min(log.high_watermark)));
         }
         targets
     }
 
-    /// Where a channel moves to in each log. Without `drops`, it never moves forward.
-    fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<LogId, Step> {
-        let mut steps = BTreeMap::new();
-        for (id, target) in self.targets(seek) {
-            let log = self.logs.get(id).expect("a target is in a log");
-            let end = log.high_watermark;
-            let cursor = channel.cursors().get(id);
-            let next = cursor.map_or(end, |cursor| cursor.next);
-            let mut repeats = seek.spared_records.clone();
-            if let Some(chapter) = &log.chapter {
-                repeats.union(chapter.repeats());
-            }
-
-            // Another node may have finished records that this channel has not reached.
-            let elsewhere = cursor.map(|it| it.elsewhere.without(&repeats)).unwrap_or_default();
-            let has_finished_any = target < next || elsewhere.count(target.seq, u64::MAX) > 0;
-            // A deferred publish is delivered when it is due, even before the channel reaches it.
-            let may_have_finished_deferred =
-                target < end && cursor.is_some_and(|cursor| cursor.deferred_ahead > 0);
-            if seek.drops {
-                steps.insert(
-                    id,
-                    Step { to: target, target, deferred_until: target, next, end, repeats },
-                );
-            } else if has_finished_any || may_have_finished_deferred {
-                let deferred_until = target.min(cursor.map_or(end, ChannelCursor::known_end));
-                steps.insert(
-                    id,
-                    Step { to: target.min(next), target, deferred_until, next, end, repeats },
-                );
-            }
-        }
-        steps
-    }
-}
-
-impl Seek {
-    /// Whether a message stays pending. `step` is the channel's move in the message's log. Messages
-    /// after the target are read from the log again, unless they have attempts to keep.
-    fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
-        match (step, self.coverage) {
-            // The cursor may be ready to pass such a record, because it was pending at an earlier
-            // seek or at a start. So it would not be read again.
-            (Some(step), _) if pending.position < step.target => !self.drops,
-            (Some(_), _) => pending.has_run(),
-            (None, _) if pending.log_id.is_compacted() => !self.drops_compacted(pending),
-            (None, Coverage::AllLogs) => !(self.drops && self.target.is_after(pending.stamp())),
-            (None, Coverage::Chapter(_)) => true,
-        }
-    }
-}
-
-impl ChannelCursor {
-    /// The records before the seq `until` that the cursor will pass, because they are finished or
-    /// pending.
-    fn passes_before(&self, until: u64) -> Ranges {
-        let mut passed = Ranges::from_iter(self.jumps.iter().map(|jump| (jump.at, jump.to.seq)));
-        passed.union(&self.elsewhere);
-        passed.union(&self.kept);
-        passed.without(&Ranges::from_iter([(until, u64::MAX)]))
-    }
-
-    pub(crate) fn go_to(&mut self, step: &Step) {
-        self.new_from = self.new_from.max(self.next);
-        self.end = step.end;
-        // Jobs that were cancelled before the target are no part of the replay.
-        let earlier = self.jumps.iter().filter(|jump| jump.at < step.target.seq);
-        let earlier =
-            earlier.map(|jump| Jump { at: jump.at, to: jump.to.min(step.target) }).collect();
-        self.skip_all();
-        self.next = step.to;
-        self.jumps = earlier;
-        self.deferred_from = step.end;
-        self.deferred_until = step.deferred_until;
-        self.reported_until = self.reported_until.min(step.to.seq);
-
-        // The other nodes still have these records as finished. They learn of a replay by its mark.
-        let replayed = Ranges::from_iter([(step.target.seq, u64::MAX)]);
-        self.elsewhere = CountedRanges::new(self.elsewhere.without(&replayed));
-        self.kept = self.kept.without(&replayed);
-        self.take_jumps();
-        self.measure_anew();
-        if !step.repeats.is_empty() {
-            self.finish_elsewhere(&step.repeats);
-        }
+    fn ends_of_dropped(&mut self, channel: &str, seek: &Seek) -> Ends {
+        let targets = if seek.drops { self.targets(seek) } else { Vec::new() };
+        self.ends_in(channel, targets)
     }
 }
 

@@ -79,7 +79,7 @@ fn place_in(channel: &mut Channel, log_id: LogId, record: &Record<'_>, now: Now)
     let message = PendingMessage::new(log_id, record);
     let location = message.location();
     let seen = Seen::of(record.id, record.timestamp);
-    if channel.cursors().get(log_id).is_some_and(|cursor| cursor.will_deliver(record)) {
+    if channel.cursors().get(log_id).is_some_and(|cursor| cursor.is_unread(record)) {
         let place = Place::Unread { next: record.next, is_deferred: record.deliver_at != 0 };
         let (state, due) = if record.deliver_at > now.wall {
             (MessageState::Deferred, record.deliver_at)

@@ -37,8 +37,7 @@ pub(super) struct Span {
 impl Span {
     /// What a channel has not read of a log, without the ranges that it skips.
     pub(super) fn of_cursor(log_id: LogId, cursor: &ChannelCursor) -> Vec<Self> {
-        let mut passed = Ranges::from_iter(cursor.jumps.iter().map(|jump| (jump.at, jump.to.seq)));
-        passed.union(&cursor.elsewhere);
+        let mut passed = cursor.skipped();
         passed.union(&cursor.kept);
         let mut rest = Self {
             log_id,
@@ -51,7 +50,7 @@ impl Span {
             shown_id: |id, _| id,
             bytes_read: 0,
         };
-        let mut spans = Vec::new();
+        let mut spans = Vec::from_iter(rest.of_replay(cursor));
         // Each span costs a step, so short jumps are read through.
         for jump in cursor.jumps.iter().filter(|jump| jump.to.seq - jump.at >= LONG_JUMP_MIN) {
             spans.push(Self { until: jump.at.min(rest.until), ..rest.clone() });
@@ -59,6 +58,22 @@ impl Span {
         }
         spans.push(rest);
         spans
+    }
+
+    /// The same log, with what the replay of its cursor has not read.
+    fn of_replay(&self, cursor: &ChannelCursor) -> Option<Self> {
+        let next = cursor.replay_position()?;
+        let todo = cursor.replay_todo();
+        let until = todo.iter().last()?.1.min(cursor.end.seq);
+        Some(Self {
+            next,
+            until,
+            passed: Arc::new(Ranges::all().without(&todo)),
+            not_pending: 0..u64::MAX,
+            first_deferred: next,
+            deferred_until: until,
+            ..self.clone()
+        })
     }
 
     /// What the topic holds back of a log.

@@ -4,7 +4,7 @@
 //! reads such a log, because it gets the originals.
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Disk, LogId, ReplayMark};
+use grapevine_storage::{Disk, ReplayMark};
 
 use super::{Coverage, Seek};
 use crate::chapter::Role;
@@ -42,12 +42,6 @@ impl<D: Disk> Topic<D> {
             seek.spared_letters = self.returned_since(channel, mark.requested_at(), is_at_risk);
         }
         seek
-    }
-
-    /// Whether a seek may drop messages of any compacted log.
-    pub(super) fn drops_in_compacted(&self, seek: &Seek) -> bool {
-        let is_covered = |id: LogId| id.is_compacted() && !seek.spared_logs.contains(&id);
-        seek.drops && self.logs.iter().any(|(id, _)| is_covered(id))
     }
 
     /// Notes that compacted chapters have had a seek. Their next primary would otherwise apply it
