@@ -22,7 +22,13 @@ const WHY_IGNORED: &str = "flags end at the first word that is no flag; write -f
 
 /// Runs a node until SIGINT or SIGTERM; `args` are the flags.
 pub(super) fn nsqd(args: Vec<String>) -> ExitCode {
-    main(args, preflight::node, |options: Options| {
+    let check_files = |options: &Options| {
+        if let Some(warning) = preflight::policy_warning(&options.policy_file) {
+            terminal::err(&format!("Warning: {warning}\n"));
+        }
+        preflight::node(options)
+    };
+    main(args, check_files, |options: Options| {
         let id = options.node_id;
         let cluster = &options.gossip.cluster_name;
         info!(version = VERSION, id, %cluster, "nsqd starting");

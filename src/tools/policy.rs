@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use grapevine_admin::health::{Cause, MissingNodes};
 use grapevine_admin::words::{counted, listed, plain};
-use grapevine_config::{POLICY_BYTES_MAX, check_new_policies, read_text};
+use grapevine_config::{POLICY_BYTES_MAX, check_new_policies, parse_policies, read_text};
 use grapevine_process::terminal;
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{Member, PolicyDocument};
@@ -184,7 +184,8 @@ impl Nodes {
         if let Some(note) = effects.move_to_homes().filter(|_| change_flags.yes) {
             change_flags.say(&format!("Note: {note}\n"));
         }
-        if let Some(warning) = effects.client_warning() {
+        let of_ttl = parse_policies(new).ok().and_then(|policies| policies.short_ttl_warning());
+        for warning in effects.client_warning().into_iter().chain(of_ttl) {
             terminal::err(&format!("Warning: {warning}\n"));
         }
         let nodes = counted(self.names.len(), "node");

@@ -160,6 +160,7 @@ impl Kind {
             Self::Full | Self::Overflow => {
                 "Add consumers, or raise the limit with `grapevine policy edit`."
             }
+            Self::ShortTtl => "Raise message_ttl or shorten backoff with `grapevine policy edit`.",
             Self::Expiring => "Add consumers, or raise message_ttl with `grapevine policy edit`.",
             Self::Blocked => {
                 "Let a consumer finish the message, or make it a dead letter with \

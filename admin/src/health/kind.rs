@@ -102,6 +102,7 @@ kinds! {
     AwaitsPoll "awaits_poll" Notice "waiting for a poll";
     Paused "paused" Notice "paused";
     Throttled "throttled" Notice "throttled";
+    ShortTtl "short_ttl" Notice "message_ttl ends retries";
     Rejections "rejections" Notice "rejected jobs";
     OldDeadLetters "old_dead_letters" Notice "old dead letters";
     // What a later build reports.

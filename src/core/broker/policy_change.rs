@@ -177,6 +177,28 @@ pub fn example_queues(old: &Policies, new: &Policies) -> Vec<QueueName> {
     queues
 }
 
+impl Policies {
+    /// A sentence about the channels whose `message_ttl` ends a job before its backoffs are over.
+    pub fn short_ttl_warning(&self) -> Option<String> {
+        self.iter().find(|policy| policy.rules.message_ttl.is_some())?;
+        let is_short = |queue: &QueueName| {
+            let rules = self.rules_by_name(queue.topic(), queue.channel());
+            let Some((ttl, backoff)) = rules.message_ttl.zip(rules.backoff) else { return false };
+            let failures =
+                rules.max_attempts.map_or(backoff.delays().count() as u16, |max| max - 1);
+            ttl < (1..=failures).map(|failure| backoff.least_delay(failure)).sum()
+        };
+        let queues = example_queues(self, &Self::default());
+        let first = queues.into_iter().find(|queue| queue.channel.is_some() && is_short(queue))?;
+        Some(format!(
+            "The message_ttl of {}/{} is shorter than its backoffs together, so a failing job \
+             becomes a dead letter before its last attempt.",
+            first.topic(),
+            first.channel()?
+        ))
+    }
+}
+
 /// The text of each pattern, and a name for each overlap of two. Only a `*` matches a `*`, so each
 /// is the least specific name of its kind.
 fn examples<'a>(patterns: impl Iterator<Item = &'a Pattern>) -> BTreeSet<String> {

@@ -131,6 +131,11 @@ pub(crate) fn check_file(path: &str, safety: Safety) -> Result<(), String> {
     checked.map_err(|error| format!("--policy-file {path:?}: {error}"))
 }
 
+/// What an operator should know about the valid policies in a `-policy-file`.
+pub fn policy_warning(path: &str) -> Option<String> {
+    grapevine_config::parse_policies(&read_file(Path::new(path)).ok()?).ok()?.short_ttl_warning()
+}
+
 /// The version of a file that a node sees for the first time: the time in seconds. So it replaces
 /// the file of an earlier node, but no change, whose version counts milliseconds.
 fn first_seen() -> u64 {

@@ -7,6 +7,7 @@ use grapevine_auth::AuthFile;
 use grapevine_config::{Address, GatewayOptions, LookupdOptions, Options};
 
 use crate::cluster_settings::policy_file::check_file;
+pub use crate::cluster_settings::policy_file::policy_warning;
 use crate::start::gossip::check_key_file;
 use crate::tcp::auth::Authenticator;
 use crate::tcp::upgrade::Tls;
