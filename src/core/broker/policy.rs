@@ -245,7 +245,7 @@ impl Policies {
     }
 
     /// Where the messages of a topic have their keys and ids.
-    pub(crate) fn fields(&self, topic: &str) -> Fields {
+    pub fn fields(&self, topic: &str) -> Fields {
         let all = self.matching(topic, None);
         let first = |field: fn(&Fields) -> &Option<_>| {
             all.iter().find_map(|(_, it)| field(&it.fields).clone())

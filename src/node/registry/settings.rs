@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use grapevine_admin::history::{Event, EventKind};
-use grapevine_broker::Policies;
+use grapevine_broker::{Pointer, Policies};
 use grapevine_config::{ReplicasRule, parse_policies};
 use grapevine_executor::{Executor, Host as _};
 use grapevine_net::task;
@@ -24,6 +24,9 @@ use super::Registry;
 /// How long publishes and new topics wait for the first exchange, since a member may hang.
 const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// The most pointers `id` that a node remembers.
+const ID_POINTERS_MAX: usize = 32;
+
 /// How long after a start publishes wait for any other node to answer. The topics that a node has
 /// must not be unavailable for all of `-init-grace` because its seeds are down.
 const FIRST_SYNC_TIME_MAX: Duration = Duration::from_secs(1);
@@ -35,6 +38,8 @@ pub(super) struct SettingsLink {
     policies: ArcSwap<Policies>,
     /// The text that they were parsed from.
     policy_text: Mutex<String>,
+    /// The pointers `id` that any policies have had at this node, the newest last.
+    id_pointers: Mutex<Vec<Pointer>>,
     /// Tasks line up here for the executor's lock, so that only the first one takes a thread.
     queue: Arc<tokio::sync::Mutex<()>>,
     changed: Notify,
@@ -150,6 +155,7 @@ impl Registry {
         info!(origin = new.origin(), version, "policies changed");
         let at = (version / 1_000).cast_signed();
         self.note_event(Event { at, kind: EventKind::Policies, name: new.origin().to_owned() });
+        self.note_id_pointers(&policies);
         let _creation = self.creating();
         self.settings_link.policies.store(Arc::clone(&policies));
         if policies.has_chapters() {
@@ -160,6 +166,28 @@ impl Registry {
             topic.set_replicas(self.replication_factor(topic.name()));
         }
         self.apply_home_policies();
+    }
+
+    /// The pointers under which waiting jobs may have got their ids.
+    pub(crate) fn id_pointers(&self) -> Vec<Pointer> {
+        self.settings_link.id_pointers.lock().clone()
+    }
+
+    fn note_id_pointers(&self, policies: &Policies) {
+        let files = self.data_path.small_files();
+        let saved = files.read(SmallFile::IdPointers).ok().flatten().unwrap_or_default();
+        let saved: Vec<String> = serde_json::from_slice(&saved).unwrap_or_default();
+        let mut all = saved.clone();
+        for pointer in policies.iter().filter_map(|policy| policy.fields.id.as_ref()) {
+            all.retain(|text| text != pointer.text());
+            all.push(pointer.text().to_owned());
+        }
+        all.drain(..all.len().saturating_sub(ID_POINTERS_MAX));
+        if all != saved {
+            files.save(SmallFile::IdPointers, serde_json::json!(all).to_string(), true);
+        }
+        *self.settings_link.id_pointers.lock() =
+            all.iter().filter_map(|it| Pointer::new(it)).collect();
     }
 
     /// Holds a publish right after a start, until the node has the policies of the cluster. They

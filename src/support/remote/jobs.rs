@@ -58,6 +58,12 @@ pub struct JobsDocument {
     /// Whether the node has only replicas or other channels of the topic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_channel: bool,
+    /// Whether the node is the topic's home, so that no other one has its jobs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_home: bool,
+    /// The message id of a job that has the wanted id under an earlier policy.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub with_former_id: String,
     /// The chapters that it has searched as their primary.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub searched_chapters: Vec<String>,

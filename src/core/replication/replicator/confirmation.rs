@@ -3,8 +3,8 @@
 //! The primary sends its state and a `SaveRequest` to each replica in reach, and saves the state
 //! itself. A replica answers once its file has that state. A cancellation needs two things more:
 //!
-//! - If a replica is out of reach, the others must make up the replication factor. It could
-//!   otherwise take the chapter over, and would not know of the cancellation.
+//! - If a replica is out of reach or silent, the others must be as many as a publish needs. That
+//!   replica asks them before it delivers the chapter.
 //! - No other node may have taken a chapter over in which jobs were cancelled, unless this one has
 //!   handed it over. That node may have run them while this one stood still.
 
@@ -18,6 +18,7 @@ use grapevine_storage::ChapterName;
 use super::Replicator;
 use super::primaries::has_jobs;
 use super::replica::SavePurpose;
+use super::stream::Stream;
 use crate::chapter::Chapter;
 use crate::frame::{Payload, SaveAnswer, StatusKind};
 
@@ -31,8 +32,9 @@ pub struct Confirmation {
     was_home: bool,
     /// The chapters in which the request has changed jobs.
     changed: BTreeSet<Chapter>,
-    /// Requests with this number or a later one count. `None`: none was sent yet.
-    first_request: Option<u64>,
+    /// Requests with this number or a later one count, and it was sent at this time. `None`: none
+    /// was sent yet.
+    first_request: Option<(u64, Moment)>,
 }
 
 impl Confirmation {
@@ -80,9 +82,9 @@ impl Replicator {
     /// Asks the replicas that have not been asked yet, and looks at their answers. Call this again
     /// and again, once all changes of the request have reached the replicator.
     pub fn confirm(&mut self, now: Moment, confirmation: &mut Confirmation) -> Confirmed {
-        let first_request = *confirmation.first_request.get_or_insert_with(|| {
+        let (first_request, _) = *confirmation.first_request.get_or_insert_with(|| {
             self.last_save_request += 1;
-            self.last_save_request
+            (self.last_save_request, now)
         });
         let is_deposed = self.depositions != confirmation.depositions;
         if is_deposed && confirmation.is_cancellation && !confirmation.changed.is_empty() {
@@ -96,7 +98,7 @@ impl Replicator {
             // A repeated request finds nothing, but must still confirm what the first one did.
             if self.replicas[&chapter].is_primary() || confirmation.changed.contains(&chapter) {
                 self.request_saves(now, &chapter, first_request);
-                confirmed = confirmed.max(self.review_saves(&chapter, confirmation, first_request));
+                confirmed = confirmed.max(self.review_saves(now, &chapter, confirmation));
             }
         }
         confirmed
@@ -133,32 +135,37 @@ impl Replicator {
         }
     }
 
-    fn review_saves(&self, chapter: &Chapter, of: &Confirmation, first_request: u64) -> Confirmed {
+    fn review_saves(&self, now: Moment, chapter: &Chapter, of: &Confirmation) -> Confirmed {
+        let (first_request, sent_at) = of.first_request.expect("the replicas were asked");
         let replica = &self.replicas[chapter];
         if replica.requested_saves().last_own_answer() < first_request {
             return Confirmed::NotYet;
         }
 
+        let is_long = |since| now.since(since) >= self.config.replication_timeout;
+        let is_silent = |stream: &Stream| is_long(sent_at) && is_long(stream.received_at);
         let mut answers = BTreeMap::new();
         let mut lacks_a_replica = false;
         for &node in replica.state().replica_nodes.iter().filter(|node| **node != self.me) {
-            if !self.streams.contains_key(&node) {
-                lacks_a_replica |= self.expects(node) && !self.is_rebuilt(node);
-            } else if let Some(answer) = self.answer_of(node, chapter, first_request) {
+            if let Some(answer) = self.answer_of(node, chapter, first_request) {
                 answers.insert(node, answer);
+            } else if self.streams.get(&node).is_none_or(is_silent) {
+                lacks_a_replica |= self.expects(node) && !self.is_rebuilt(node);
             } else {
                 return Confirmed::NotYet;
             }
         }
 
-        // A finished chapter gets no new replicas, so an absent one would hold up every request.
+        // A request that finds nothing may be the repeat of one that was not confirmed. But a
+        // finished chapter gets no new replicas, so an absent one would hold up every request.
         let is_changed = of.changed.contains(chapter);
-        if !of.is_cancellation || !is_changed && !has_jobs(replica) {
+        let may_be_repeated = of.changed.is_empty() && has_jobs(replica);
+        if !of.is_cancellation || !is_changed && !may_be_repeated {
             return Confirmed::Stored;
         }
         let stored = 1 + answers.values().filter(|answer| answer.has_replica).count();
-        let factor = self.factor_of(chapter, replica).max(2);
-        if lacks_a_replica && stored < factor && !mutant!(ReplacedHomeConfirms) {
+        let least = self.factor_of(chapter, replica).min(self.config.min_replicas.into());
+        if lacks_a_replica && stored < least && !mutant!(ReplacedHomeConfirms) {
             return Confirmed::NotYet;
         }
         if !is_changed {

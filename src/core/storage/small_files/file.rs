@@ -31,6 +31,8 @@ pub enum SmallFile {
     GossipPeers,
     /// The homes of topics.
     Homes,
+    /// The pointers `id` that the policies have had.
+    IdPointers,
     /// When the node last ran.
     LastAlive,
     /// Since when the node follows the requests to the cluster.
@@ -63,7 +65,7 @@ pub enum SmallFile {
 
 impl SmallFile {
     /// All of them, in the order above.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::Absences,
         Self::ClockSteps,
         Self::ClusterChanges,
@@ -78,6 +80,7 @@ impl SmallFile {
         Self::GossipNames,
         Self::GossipPeers,
         Self::Homes,
+        Self::IdPointers,
         Self::LastAlive,
         Self::MemberSince,
         Self::NodeId,
@@ -111,6 +114,7 @@ impl SmallFile {
             Self::GossipNames => "gossip.names",
             Self::GossipPeers => "gossip.peers",
             Self::Homes => "homes",
+            Self::IdPointers => "id-pointers",
             Self::LastAlive => "last-alive",
             Self::MemberSince => "member-since",
             Self::NodeId => "node.id",
@@ -155,6 +159,7 @@ impl SmallFile {
             | Self::GossipAddress
             | Self::GossipEpoch
             | Self::GossipPeers
+            | Self::IdPointers
             | Self::LastAlive
             | Self::MemberSince
             | Self::NodeId

@@ -29,7 +29,8 @@ fn the_files_have_the_names_and_the_copies_that_dd3dc62_expects() {
          dropped-records dropped-records.checked \
          expected-nodes expected-nodes.checked gossip.address \
          gossip.epoch gossip.names gossip.names.checked \
-         gossip.peers homes homes.checked last-alive member-since node.id pauses-and-deletions \
+         gossip.peers homes homes.checked id-pointers last-alive member-since node.id \
+         pauses-and-deletions \
          pauses-and-deletions.checked policies policies.checked policies.file \
          policies.file.checked recent-settings recent-settings.checked remaining-nodes \
          replicas-of-topics replicas-of-topics.checked scrub-position separate-cluster \

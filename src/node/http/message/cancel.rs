@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use grapevine_broker::{JobAction, JobChange, JobFilter};
-use grapevine_executor::Host as _;
+use grapevine_broker::{Fields, JobAction, JobChange, JobFilter, KeyExtractor};
+use grapevine_executor::{Host as _, JobRounds};
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{ChannelName, TopicName, read_go_json};
 use grapevine_remote::fan_out::{Replies, Timeout, side_by_side};
 use grapevine_remote::jobs::{JobsDocument, JobsResult};
 use grapevine_remote::servers::{Unanswered, joined};
+use grapevine_replication::HomeRole;
 use http::{StatusCode, Uri};
 
 use super::pass_on::other_nodes;
@@ -61,7 +62,9 @@ pub(super) async fn answer(
     }
 
     let request = Arc::new(request);
-    let result = JobsResult::gather(SEARCH_TIME_MAX, |_| Arc::clone(&request).everywhere()).await;
+    // Only the first round has met no obstacle.
+    let round = |rounds: &JobRounds<_>| Arc::clone(&request).round(rounds.obstacles().is_empty());
+    let result = JobsResult::gather(SEARCH_TIME_MAX, round).await;
     Ok(request.response(&result))
 }
 
@@ -77,12 +80,73 @@ impl JobRequest {
 
     async fn here(&self) -> Result<JobsDocument, ApiError> {
         let filter = self.filter().ok_or(ApiError::bad_request("NEEDS_ONCE"))?;
-        let change =
-            JobChange::new(self.channel.clone(), JobAction::Cancel, filter, self.only_finds());
+        let was_home = self.home_role() == HomeRole::Serves;
+        let mut document = self.search(filter, self.only_finds()).await?;
+        if document.jobs.is_empty() && !document.lacks_channel {
+            // Such an id may stand for another job, so that job is named but not cancelled.
+            for filter in self.former_filters() {
+                let found = self.search(filter, true).await?.jobs.pop();
+                document.with_former_id = found.map_or(document.with_former_id, |job| job.id);
+            }
+        }
+        document.is_home = was_home && self.home_role() == HomeRole::Serves;
+        Ok(document)
+    }
+
+    /// The filters for the same id under each other pointer `id` that the topic may have had.
+    fn former_filters(&self) -> Vec<JobFilter> {
+        let registry = &self.node.registry;
+        let current = registry.policies().fields(&self.topic).id;
+        let pointers = registry.id_pointers().into_iter().map(Some).chain([None]);
+        let filters = pointers.filter(|id| *id != current).filter_map(|id| {
+            let extractor = KeyExtractor { fields: Fields { key: None, id }, has_ids: true };
+            JobFilter::published_as(&self.job_id, Arc::new(extractor))
+        });
+        filters.collect()
+    }
+
+    async fn search(&self, filter: JobFilter, only_finds: bool) -> Result<JobsDocument, ApiError> {
+        let change = JobChange::new(self.channel.clone(), JobAction::Cancel, filter, only_finds);
         match Running::begin(&self.node, &self.topic, change).await {
             Ok(running) => Ok(running.work_until(None).await?.0),
             Err(error) => without_queue(&self.node, &self.topic, error),
         }
+    }
+
+    fn home_role(&self) -> HomeRole {
+        self.node.registry.executor().home_role(&self.topic)
+    }
+
+    /// Asks the topic's home in the first round, so that no other node can hold the request up.
+    async fn round(self: Arc<Self>, is_first: bool) -> Replies<JobsDocument> {
+        let home = match self.home_role() {
+            HomeRole::Serves if is_first => Some(self.own_reply().await),
+            HomeRole::Follows(home) if is_first => match other_nodes(&self.node).remove(&home) {
+                Some(address) => Some((address.clone(), Arc::clone(&self).at(address).await)),
+                None => None,
+            },
+            _ => None,
+        };
+        match home {
+            Some((address, Ok(document))) => {
+                // If the home has moved, the next round asks all nodes.
+                let complete = document.complete && document.is_home;
+                vec![(address, Ok(JobsDocument { complete, ..document }))]
+            }
+            // It may have cancelled the job, so a search elsewhere would prove nothing.
+            Some((address, Err(error))) if error.status != Some(404) => vec![(address, Err(error))],
+            Some(_) | None => self.everywhere().await,
+        }
+    }
+
+    async fn own_reply(&self) -> (String, Result<JobsDocument, Unanswered>) {
+        let address = "this node".to_owned();
+        let own = self.here().await.map_err(|error| Unanswered {
+            address: address.clone(),
+            reason: error.code.to_owned(),
+            status: Some(error.status.as_u16()),
+        });
+        (address, own)
     }
 
     async fn at(self: Arc<Self>, address: String) -> Result<JobsDocument, Unanswered> {
@@ -97,14 +161,8 @@ impl JobRequest {
     async fn everywhere(self: Arc<Self>) -> Replies<JobsDocument> {
         let others = Vec::from_iter(other_nodes(&self.node).into_values());
         let asking = side_by_side(&others, Timeout::Full, |it| Arc::clone(&self).at(it));
-        let (mut replies, own) = tokio::join!(asking, self.here());
-        let address = "this node".to_owned();
-        let own = own.map_err(|error| Unanswered {
-            address: address.clone(),
-            reason: error.code.to_owned(),
-            status: Some(error.status.as_u16()),
-        });
-        replies.push((address, own));
+        let (mut replies, own) = tokio::join!(asking, self.own_reply());
+        replies.push(own);
         replies
     }
 
@@ -124,6 +182,7 @@ impl JobRequest {
 
     fn response(&self, result: &JobsResult) -> axum::response::Response {
         let JobsDocument { count, running, held_back, jobs, .. } = result.sum();
+        let mut former = result.nodes().values().map(|document| &document.with_former_id);
         if self.only_finds() && !jobs.is_empty() {
             json(&serde_json::json!({ "jobs": jobs }))
         } else if running > 0 {
@@ -134,6 +193,10 @@ impl JobRequest {
             NODE_UNREACHABLE.because(&joined(result.failures()))
         } else if count > 0 {
             json(&serde_json::json!({ "cancelled": count, "jobs": jobs }))
+        } else if let Some(id) = former.find(|id| !id.is_empty()) {
+            conflict("ID_POLICY_CHANGED").because(&format!(
+                "the message {id} has this id under an earlier policy; cancel it by its message id"
+            ))
         } else if self.may_be_out_of_reach() {
             NODE_UNREACHABLE.because("the job may be at a node that is down")
         } else if result.nodes().is_empty() {
