@@ -146,7 +146,7 @@ impl Replication {
         self.needs_lease.notify_one();
     }
 
-    /// Returns once a policy needs the lease.
+    /// Returns once replicas or homes need the lease.
     pub(crate) async fn lease_needed(&self) {
         self.needs_lease.notified().await;
     }
@@ -338,6 +338,11 @@ impl Replication {
     /// See [`Replicator::under_replicated_messages`].
     pub(crate) fn under_replicated_messages(&self) -> u64 {
         self.state.lock().core.under_replicated_messages()
+    }
+
+    /// See [`Replicator::messages_in_one_zone`].
+    pub(crate) fn messages_in_one_zone(&self) -> BTreeMap<TopicName, u64> {
+        self.state.lock().core.messages_in_one_zone()
     }
 
     /// See [`Replicator::why_under_replicated`].

@@ -671,37 +671,6 @@ fn a_replay_of_a_forgotten_chapter_goes_on_at_another_node_when_its_node_drains(
 }
 
 #[test]
-fn a_replay_that_cannot_follow_the_home_ends_when_its_consumers_have_answered() {
-    let mut history = History::new(1);
-    let now = history.now;
-    history.topic = topic(false, false, settings(), now);
-    history.is_ordered = false;
-    let mut batch = Batch::new();
-    for body in ["requeued", "unread"] {
-        batch.push(body.as_bytes(), 0);
-    }
-    let wakes = &mut Wakes::default();
-    history.topic.lock().publish(&mut batch, &history.ids, now, wakes).unwrap();
-    history.topic.lock().set_exporting(true, now, wakes);
-    assert!(history.write_chapter(|_| {}));
-    history.add_chapters();
-
-    let mut core = history.topic.lock();
-    core.set_exporting(false, now, wakes);
-    let mut ids = Vec::new();
-    let limits = PullLimits { messages_max: 1, bytes_max: 1 << 20 };
-    core.pull("a", BY, limits, now, wakes, &mut |it| ids.push(it.id)).unwrap();
-    let unfinished = |core: &mut Topic<_>| core.stats(now, &|_| true).channels[0].unfinished();
-    core.end_stranded_replays(|_| true);
-    assert_eq!(unfinished(&mut core), 2, "consumers answer first");
-    core.requeue("a", BY, ids[0], DELAY, now, wakes).unwrap();
-    core.end_stranded_replays(|_| false);
-    assert_eq!(unfinished(&mut core), 2, "an unfinished chapter is handed over");
-    core.end_stranded_replays(|_| true);
-    assert_eq!(unfinished(&mut core), 0);
-}
-
-#[test]
 fn a_forgotten_chapter_retains_nothing_that_its_replicas_have_given_up() {
     for is_given_up in [false, true] {
         let mut history = History::new(1);

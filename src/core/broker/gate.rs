@@ -2,7 +2,7 @@
 //! closed: one node of the cluster does both for it.
 //!
 //! The gate looks at a lease for each publish and pull. After a stall, a client may get its turn
-//! before the process has heard of another home.
+//! before the process has heard of another home or primary.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,7 +23,11 @@ pub struct Lease {
     /// In nanoseconds, plus 1; 0: never.
     renewed_at: AtomicU64,
     stalls: AtomicU64,
-    is_suspended: AtomicBool,
+    /// When the last one was noticed, in nanoseconds.
+    stalled_at: AtomicU64,
+    /// The number of stalls after which the node has asked the others; `u64::MAX` while it asks.
+    asked_stalls: AtomicU64,
+    is_out_of_touch: AtomicBool,
 }
 
 impl Lease {
@@ -32,6 +36,9 @@ impl Lease {
         let last = self.renewed_at.load(Ordering::Acquire).checked_sub(1).map(Moment);
         let has_stalled = last.is_some_and(|last| now.since(last) >= STALL_MIN);
         let stalls = has_stalled.then(|| self.stalls.fetch_add(1, Ordering::AcqRel) + 1);
+        if has_stalled {
+            self.stalled_at.store(now.as_nanos(), Ordering::Release);
+        }
         self.renewed_at.fetch_max(now.as_nanos() + 1, Ordering::AcqRel);
         stalls
     }
@@ -41,23 +48,44 @@ impl Lease {
         self.stalls.fetch_add(1, Ordering::AcqRel) + 1
     }
 
-    /// Stops or allows the deliveries of topics with chapters. Those of a node that has stepped
-    /// down fail over, so it would deliver what other nodes have finished.
-    pub fn set_suspended(&self, is_suspended: bool) {
-        self.is_suspended.store(is_suspended, Ordering::Release);
+    /// Notes what the node knows of the others. `asked_stalls`: it has asked them after so many
+    /// stalls, or else it is asking. `is_in_touch`: it has their settings. Returns whether the
+    /// deliveries of chapters go on after a wait.
+    pub fn set_contact(&self, asked_stalls: Option<u64>, is_in_touch: bool) -> bool {
+        self.is_out_of_touch.store(!is_in_touch, Ordering::Release);
+        let before = self.asked_stalls.swap(asked_stalls.unwrap_or(u64::MAX), Ordering::AcqRel);
+        asked_stalls.is_some_and(|stalls| stalls != before)
+    }
+
+    /// When the process has last woken up from a stall. That may be `now`, before it has noticed.
+    pub fn woke_at(&self, now: Moment) -> Option<Moment> {
+        if !self.is_current(now) {
+            return Some(now);
+        }
+        Some(self.stalled_at.load(Ordering::Acquire)).filter(|at| *at > 0).map(Moment)
+    }
+
+    /// A process without replicas or homes renews no lease, and need not notice its stalls.
+    fn is_current(&self, now: Moment) -> bool {
+        let renewed_at = self.renewed_at.load(Ordering::Acquire);
+        renewed_at == 0 || now < Moment(renewed_at) + LEASE_TIME
+    }
+
+    fn has_asked(&self) -> bool {
+        mutant!(DeliversBeforeAsking, return true);
+        self.asked_stalls.load(Ordering::Acquire) == self.stalls.load(Ordering::Acquire)
     }
 
     fn holds(&self, stalls: u64, now: Moment) -> bool {
-        now < Moment(self.renewed_at.load(Ordering::Acquire)) + LEASE_TIME
-            && self.stalls.load(Ordering::Acquire) == stalls
+        self.is_current(now) && self.stalls.load(Ordering::Acquire) == stalls
     }
 }
 
 /// What a topic may do.
 #[derive(Clone, Debug)]
 pub enum Gate {
-    /// The topic has no home, so it may do everything while the lease of the process is not
-    /// suspended.
+    /// The topic has no home, so it may do everything. But after an absence, it delivers its
+    /// chapters only when the node has asked the others.
     Open(Arc<Lease>),
     /// This node is the home. It stores, as long as the process does not stand still.
     Home {
@@ -96,7 +124,7 @@ impl Gate {
     #[inline] // for each pull
     pub(crate) fn may_deliver(&self, has_chapters: bool) -> bool {
         match self {
-            Self::Open(lease) => !(has_chapters && lease.is_suspended.load(Ordering::Acquire)),
+            Self::Open(lease) => !has_chapters || lease.has_asked(),
             Self::Home { delivers, .. } => *delivers,
             Self::Closed => false,
         }
@@ -104,7 +132,19 @@ impl Gate {
 
     #[inline] // for each pull
     pub(crate) fn delivers(&self, now: Moment, has_chapters: bool) -> bool {
-        self.may_deliver(has_chapters) && self.stores(now)
+        let is_current = match self {
+            Self::Open(lease) => !has_chapters || lease.is_current(now),
+            Self::Home { .. } | Self::Closed => self.stores(now),
+        };
+        is_current && self.may_deliver(has_chapters)
+    }
+
+    /// Whether a policy may drop replicated messages. Otherwise other nodes may have run them, or
+    /// have a newer policy. They would take a drop for a FIN.
+    pub(crate) fn may_drop_replicated(&self, now: Moment) -> bool {
+        mutant!(DropsWhileOutOfTouch, return true);
+        let (Self::Open(lease) | Self::Home { lease, .. }) = self else { return false };
+        lease.is_current(now) && lease.has_asked() && !lease.is_out_of_touch.load(Ordering::Acquire)
     }
 }
 
@@ -175,10 +215,22 @@ mod tests {
     }
 
     #[test]
-    fn a_suspended_lease_stops_only_the_deliveries_of_topics_with_chapters() {
+    fn after_a_stall_chapters_are_delivered_once_the_node_has_asked_and_dropped_once_in_touch() {
         let lease = Arc::new(Lease::default());
         let gate = Gate::Open(Arc::clone(&lease));
-        lease.set_suspended(true);
-        assert!(gate.stores(START) && gate.delivers(START, false) && !gate.delivers(START, true));
+        lease.renew(START);
+        let later = START + LEASE_TIME + TICK;
+        for has_noticed in [false, true] {
+            if has_noticed {
+                lease.renew(later);
+            }
+            assert!(gate.stores(later) && gate.delivers(later, false));
+            assert!(!gate.delivers(later, true) && !gate.may_drop_replicated(later));
+            assert_eq!(lease.woke_at(later), Some(later));
+        }
+        lease.set_contact(Some(1), false);
+        assert!(gate.delivers(later, true) && !gate.may_drop_replicated(later));
+        lease.set_contact(Some(1), true);
+        assert!(gate.may_drop_replicated(later));
     }
 }

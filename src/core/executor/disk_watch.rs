@@ -7,7 +7,7 @@ use grapevine_replication::Input;
 use grapevine_storage::SmallFile;
 use tracing::{info, warn};
 
-use crate::{Executor, Host, HostedTopic as _};
+use crate::{Executor, Host};
 
 /// Time between two calls of [`Executor::note_disk_wait`].
 pub const DISK_WATCH_PERIOD: Duration = Duration::from_millis(250);
@@ -24,11 +24,7 @@ impl<H: Host> Executor<'_, H> {
         if steps_down == replicator.has_stepped_down() {
             return false;
         }
-        let lease = self.state().homes().lease();
-        let stalls = lease.interrupt();
-        if steps_down {
-            lease.set_suspended(true);
-        }
+        let stalls = self.state().homes().lease().interrupt();
         replicator.set_stepped_down(self.host().now().mono, steps_down, stalls);
         drop(replicator);
         self.host().wake_driver();
@@ -40,16 +36,6 @@ impl<H: Host> Executor<'_, H> {
             info!("this node takes part in replication again");
         }
         true
-    }
-
-    /// Lets the topics with chapters deliver again, unless the node has stepped down once more.
-    pub(crate) fn rejoin(self) {
-        let replicator = self.host().replicator();
-        self.state().homes().lease().set_suspended(replicator.has_stepped_down());
-        drop(replicator);
-        for topic in self.host().topics().iter().filter(|it| it.flags().is_replicated()) {
-            self.host().with_topic(topic, |core, _, wakes| core.wake_consumers(wakes));
-        }
     }
 
     /// Follows the space that is left.

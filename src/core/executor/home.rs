@@ -105,7 +105,9 @@ impl AppliedHomes {
 impl<H: Host> Executor<'_, H> {
     /// Gives homes to the topics that need one according to `policies`, and ends all others.
     pub fn set_home_policies(self, policies: Arc<Policies>) {
-        self.renew_lease();
+        if policies.has_homes() {
+            self.renew_lease();
+        }
         {
             let locked = &mut *self.state().homes().locked.lock();
             locked.changes.retain(|topic, _| policies.needs_home(topic));
@@ -143,10 +145,21 @@ impl<H: Host> Executor<'_, H> {
         self.state().homes().change(topic).map_or(HomeRole::NoHome, |change| change.role)
     }
 
-    /// Notes that the process runs. After a stall, its homes ask all nodes again.
+    /// Notes that the process runs. After a stall, it asks all nodes again.
     pub fn renew_lease(self) {
         if let Some(stalls) = self.state().homes().lease.renew(self.host().now().mono) {
             self.submit(Input::Stalled(stalls));
+        }
+    }
+
+    /// Carries out an [`Output::Contact`](grapevine_replication::Output::Contact).
+    pub(crate) fn set_contact(self, asked_stalls: Option<u64>, is_in_touch: bool) {
+        let may_deliver_again = self.state().homes().lease.set_contact(asked_stalls, is_in_touch);
+        if !may_deliver_again {
+            return;
+        }
+        for topic in self.host().topics().iter().filter(|it| it.flags().is_replicated()) {
+            self.host().with_topic(topic, |core, _, wakes| core.wake_consumers(wakes));
         }
     }
 

@@ -249,6 +249,16 @@ impl<H: Host> Executor<'_, H> {
         Duration::from_secs(seconds.max(1)).min(ALIVE_PERIOD)
     }
 
+    /// Makes the next start take this node for one that has been away for ever, unless
+    /// [`note_alive`](Self::note_alive) finds no old replica before that.
+    pub(crate) fn note_forgotten(self) {
+        warn!(
+            "the cluster had forgotten this node; its replicas wait for a node that knows their \
+             state, or for an operator (GET /replicas)"
+        );
+        self.host().small_files().save(SmallFile::LastAlive, "0", true);
+    }
+
     /// Writes the present time to a file, in Unix seconds, for the next start.
     pub fn note_alive(self) {
         // The next start must recognise stale replicas again.

@@ -94,7 +94,10 @@ impl<H: Host> Executor<'_, H> {
                 self.apply_leases(&topic, &channel, &ids, has_new);
             }
             Output::CheckDisk => self.check_disk(),
-            Output::Rejoined => self.rejoin(),
+            Output::Contact { asked_stalls, is_in_touch } => {
+                self.set_contact(asked_stalls, is_in_touch)
+            }
+            Output::Forgotten => self.note_forgotten(),
             Output::Acknowledge { chapter, through, replicas } => {
                 if let Some(waiters) = self.places().waiters(&chapter) {
                     waiters.update(|acknowledged| acknowledged.note(through, replicas));

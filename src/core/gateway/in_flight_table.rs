@@ -33,6 +33,9 @@ const UNNOTICED_WAIT: Duration = Duration::from_millis(50);
 /// How long a message waits for credit if its return costs no attempt. A quick job ends sooner.
 const CREDIT_WAIT_MAX: Duration = Duration::from_millis(50);
 
+/// The time after a stall in which the gateway reads what was in its sockets.
+const STALE_TIME: Duration = Duration::from_millis(250);
+
 /// A leg to a node that no longer has the topic ends after this time without a message.
 pub const UNLISTED_IDLE_MAX: Duration = Duration::from_secs(5);
 
@@ -156,6 +159,8 @@ pub struct InFlightTable {
     /// No delivered message times out earlier.
     next_timeout: Moment,
     waiting: VecDeque<Waiting>,
+    /// The messages that have arrived before this go back, because the process has stood still.
+    stale_until: Moment,
     /// Of each node that is connected.
     timeouts: FxHashMap<NodeId, Timeouts>,
 }
@@ -176,6 +181,7 @@ impl Default for InFlightTable {
             returns: Vec::new(),
             next_timeout: Moment::MAX,
             waiting: VecDeque::new(),
+            stale_until: Moment::default(),
             timeouts: FxHashMap::default(),
         }
     }
@@ -185,6 +191,12 @@ impl InFlightTable {
     /// Delivers messages that were under way when the client lowered its RDY.
     pub const fn pass_late_messages(&mut self) {
         self.passes_late = true;
+    }
+
+    /// Notes that the process has woken up from a stall `at` this time. The nodes may have given
+    /// their messages to others since, or have cancelled them. So these must be sent again.
+    pub fn note_stall(&mut self, at: Moment) {
+        self.stale_until = at + STALE_TIME;
     }
 
     /// Adds a leg. Its id is greater than those of all earlier legs.
@@ -284,7 +296,7 @@ impl InFlightTable {
         now: Moment,
         offer: impl FnOnce(&mut dyn FnMut(MessageId, i64) -> bool),
     ) -> usize {
-        if !self.waiting.is_empty() {
+        if !self.waiting.is_empty() || now < self.stale_until {
             return 0;
         }
         let timeouts = *self.timeouts.get(&node).expect("only open legs are read");
@@ -418,6 +430,8 @@ impl InFlightTable {
         // While the client has its id, the node would only send it again.
         if !waiting.timeouts.has_free_returns || self.delivered.contains_key(&waiting.message.id) {
             waiting.arrived + longest
+        } else if self.is_stale(waiting) {
+            self.stale_until
         } else if self.ready() == 0 {
             waiting.arrived
         } else {
@@ -467,8 +481,14 @@ impl InFlightTable {
         self.waiting.len()
     }
 
+    /// A stock nsqd cancels no jobs, and would count an attempt.
+    fn is_stale(&self, waiting: &Waiting) -> bool {
+        waiting.arrived < self.stale_until && waiting.timeouts.has_free_returns
+    }
+
     fn has_credit_for(&self, waiting: &Waiting) -> bool {
         match self.delivered.get(&waiting.message.id) {
+            _ if self.is_stale(waiting) => false,
             // The client's answer to the job that it has would end this other one.
             Some(delivered) if !delivered.has_moved_as(&waiting.message) => false,
             _ if self.passes_late => true,

@@ -413,6 +413,12 @@ mutants! {
         "a job that has failed, or a returned letter, expires without becoming a dead letter",
     W15 LongerDelayWins Everything
         "attempts have no version, so a replica keeps the longer delay after a retry",
+    W16 DeliversBeforeAsking Everything
+        "a node that has stood still runs the jobs that were cancelled meanwhile",
+    W17 DropsWhileOutOfTouch Everything
+        "a node that is cut off drops its copies of jobs that wait for their retry elsewhere",
+    W18 ForgottenNodeDelivers Everything
+        "a node that an operator has forgotten returns, and delivers its old replicas",
 
     F01 ViewDropsSharedChannel Fleet
         "a channel leaves /lookup when one of its nodes deletes it, although others have it",

@@ -564,9 +564,15 @@ pub enum Output {
     },
     /// Write and sync any small file. Answer with [`Input::DiskChecked`], also after an error.
     CheckDisk,
-    /// The node had stepped down, and takes part again. Its topics may deliver the chapters that
-    /// they still have.
-    Rejoined,
+    /// What this node knows of the others has changed. Pass that on to the gates of the topics.
+    Contact {
+        /// After how many stalls it has asked them. `None`: it is asking, and delivers no chapter.
+        asked_stalls: Option<u64>,
+        /// Whether it has their settings, so that a policy may drop replicated messages.
+        is_in_touch: bool,
+    },
+    /// Other nodes had given this one up. Its next start must take its replicas for old too.
+    Forgotten,
 
     /// Answer the publishers of records below `through`.
     Acknowledge {

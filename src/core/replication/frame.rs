@@ -139,6 +139,8 @@ pub(crate) enum Payload<'a> {
     /// Earlier deliveries of messages that a channel has not finished, each with the term and the
     /// change of its version.
     Attempts { channel: &'a str, prior_attempts: Vec<(WireAttempt, u32, u32)> },
+    /// The sender had given the receiver up, and may have forgotten the chapters that it has.
+    Forgotten,
 }
 
 /// The content of a [`Payload::SaveAnswer`].

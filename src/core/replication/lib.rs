@@ -53,6 +53,7 @@
 //! | `forget` | when an absent node is given up |
 //! | `rebuilt` | which absent nodes have left no message without its replicas |
 //! | `crashes` | which nodes have crashed, and which do so again and again |
+//! | `contact` | what a node that was away does before it acts again |
 //! | `hanging` | which nodes count as down because their disk hangs |
 //! | `leave` | what a node that leaves must still hand over |
 //! | `export` | the chapters that a draining node makes of its unreplicated messages |

@@ -14,6 +14,7 @@ mod case_tests;
 pub(crate) mod cluster_size;
 pub(crate) mod colocate;
 pub(crate) mod confirmation;
+mod contact;
 pub(crate) mod crashes;
 pub(crate) mod damage;
 #[cfg(test)]
@@ -81,6 +82,7 @@ use grapevine_storage::{Finished, Position, Ranges, Reader};
 
 use self::blocked::Unwritten;
 use self::bundles::Bundles;
+use self::contact::Contact;
 use self::diverge::Diverged;
 use self::hanging::Hanging;
 use self::home::Homes;
@@ -119,6 +121,7 @@ pub struct Replicator {
     met_while_new: BTreeSet<NodeId>,
     /// The last entry of this node that another one has sent back.
     confirmed_entry: Option<KnownNode>,
+    contact: Contact,
     hanging: Hanging,
     repair_limiter: RateLimiter,
     streams: BTreeMap<NodeId, Stream>,
@@ -191,6 +194,7 @@ impl Replicator {
             new_until: None,
             met_while_new: BTreeSet::new(),
             confirmed_entry: None,
+            contact: Contact::default(),
             hanging: Hanging::default(),
             repair_limiter: RateLimiter::new(config.repair_rate),
             streams: BTreeMap::new(),
@@ -333,6 +337,7 @@ impl Replicator {
         let has_repairs = self.streams.values().any(|stream| !stream.repairs.is_empty());
         if has_repairs
             || self.homes.is_busy()
+            || self.contact.is_asking() && !self.has_stepped_down()
             || !self.unsent_updates.is_empty()
             || !self.unsaved_progress.is_empty()
             // This runs for each message, so only the wake looks for publishers that still wait.
@@ -401,7 +406,8 @@ impl Replicator {
         self.hanging.forget(node);
         self.stream_lost(now, node);
 
-        self.streams.insert(node, Stream::new(epoch));
+        let was_forgotten = self.is_forgotten(now, node);
+        self.streams.insert(node, Stream { was_forgotten, ..Stream::new(epoch) });
         self.liveness.stream_opened(now, node, epoch);
         self.absences.end(node);
         self.rebuilds.note_running(node);
@@ -419,6 +425,7 @@ impl Replicator {
         for chapter in &chapters {
             self.send_status(now, node, chapter, StatusKind::Ask);
         }
+        self.ask_after_absence(now, node);
     }
 
     fn stream_lost(&mut self, now: Moment, node: NodeId) {
@@ -442,6 +449,7 @@ impl Replicator {
         }
         self.acknowledge_all(now);
         self.review_replicas(now);
+        self.review_contact(now);
     }
 
     /// Ends the streams to nodes that gossip reports as gone, and that do not answer or are not
@@ -475,6 +483,7 @@ impl Replicator {
             replica.open(now);
             self.open.insert(chapter.clone());
         }
+        self.note_found(&replica);
         self.active.insert(&chapter);
         self.replicas.insert(chapter, replica);
     }
@@ -588,6 +597,9 @@ impl Replicator {
         }
         self.acknowledge_all(now);
         self.homes.mark_unsettled();
+        if self.contact.is_asking() || now >= self.next_round {
+            self.review_contact(now);
+        }
         if self.active.take_change_of_nodes() {
             self.review_replicas(now);
         }

@@ -337,6 +337,9 @@ impl Legs {
     fn poll(&mut self, cx: &mut Context<'_>, output: &mut BytesMut) -> bool {
         self.poll_nodes(cx);
         let now = self.gateway.clock.moment();
+        if let Some(at) = self.gateway.lease.woke_at(now) {
+            self.in_flight_table.note_stall(at);
+        }
         let mut has_more = false;
         let mut ended = Vec::new();
         let ids = self.legs.range(self.first..).chain(self.legs.range(..self.first));

@@ -48,10 +48,11 @@ mod turns;
 pub(super) mod words;
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use grapevine_auth::Secret;
+use grapevine_broker::Lease;
 use grapevine_client::{ClientError, Dialer, Terms, Wire};
 use grapevine_clock::Clock;
 use grapevine_config::{Options, TlsRequired};
@@ -85,6 +86,7 @@ use super::tcp::transport::Transport;
 use crate::client::Client;
 use crate::handles::{Caller, Handles, OpenHandle, process_limit};
 use crate::peer_reports::PeerReports;
+use crate::replication::RENEWAL_PERIOD;
 use crate::tcp::options::session_options;
 
 /// The longest wait of a take.
@@ -117,6 +119,8 @@ const IDLE_CONNECTIONS_MAX: usize = 256;
 pub(crate) struct Gateway {
     options: Arc<Options>,
     clock: Clock,
+    /// Notices the stalls of the process, while the gateway has a port.
+    lease: Lease,
     /// The own node's port for legs in memory; `None` without a node.
     own: Option<Port>,
     handles: Arc<Handles>,
@@ -196,6 +200,7 @@ impl Gateway {
             handles,
             options: Arc::clone(options),
             clock: own.as_ref().map_or_else(Clock::start, |port| port.clock),
+            lease: Lease::default(),
             own,
             directory,
             hints,
@@ -329,6 +334,13 @@ impl Gateway {
             behind: None,
         };
         tasks.spawn(listener::serve(listener, port, self.handles(), self.stop.subscribe()));
+        task::spawn(Self::renew_lease(Arc::downgrade(self)));
+    }
+
+    async fn renew_lease(gateway: Weak<Self>) {
+        while gateway.upgrade().inspect(|it| _ = it.lease.renew(it.clock.moment())).is_some() {
+            tokio::time::sleep(RENEWAL_PERIOD).await;
+        }
     }
 
     /// Records a consumer's channel for the cluster, when no node of its topic has answered.

@@ -36,6 +36,7 @@ impl Registry {
     /// Takes part in replication with all members from now on.
     pub(crate) fn replicate_with_all(&self) {
         self.replication.lock().core.need_all_members();
+        self.replication.need_lease();
         self.activate_replication();
     }
 
@@ -66,7 +67,6 @@ impl Registry {
         let policies = self.policies();
         if policies.has_homes() {
             self.replicate_with_all();
-            self.replication.need_lease();
         }
         self.executor().set_home_policies(policies);
     }

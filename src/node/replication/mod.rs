@@ -15,7 +15,7 @@ pub(crate) mod supervisor;
 pub(crate) mod upkeep;
 mod writes;
 
-pub(crate) use self::homes::renew_lease;
+pub(crate) use self::homes::{RENEWAL_PERIOD, renew_lease};
 pub(crate) use self::streams::accept;
 
 pub(crate) use self::members::poll as poll_members;

@@ -3,7 +3,7 @@
 pub(crate) mod alone;
 
 use grapevine_admin::health::{Kind, OwnTrouble};
-use grapevine_admin::words::{counted, counted_are, counted_have, lasted};
+use grapevine_admin::words::{counted, counted_are, counted_have, lasted, listed};
 use grapevine_clock::unix_seconds;
 use grapevine_gossip::agent::{Member, TransitionKind};
 use grapevine_net::tls::TlsFiles;
@@ -23,6 +23,9 @@ const LIMIT_REACHED: &str = "The node has reached -max-disk-bytes, so publishes 
 const TOO_FEW_NODES: &str =
     "Publishes are refused, because too few nodes are reachable to store the replicas.";
 const ALL_DRAINING: &str = "All nodes are draining, so publishes are refused.";
+
+/// The most topics that a sentence names.
+const NAMED_TOPICS_MAX: usize = 3;
 
 fn wrong_key(caller: std::net::IpAddr) -> String {
     format!("A node at {caller} is trying to join with another gossip key, and is refused.")
@@ -96,6 +99,20 @@ fn replication_trouble(registry: &Registry) -> Option<String> {
     let missing = registry.replication().under_replicated_messages();
     let messages = counted_have(missing, "message");
     (missing > 0).then(|| format!("{messages} fewer replicas than configured. {why}."))
+}
+
+/// The sentence about messages that the failure of this node's zone would take.
+fn zone_trouble(registry: &Registry) -> Option<String> {
+    let by_topic = registry.replication().messages_in_one_zone();
+    let topics = Vec::from_iter(by_topic.keys().map(ToString::to_string));
+    (!topics.is_empty()).then(|| {
+        format!(
+            "{} no replica in a second zone, in {}. They get one as soon as a node of another zone \
+             can take it.",
+            counted_have(by_topic.values().sum(), "message"),
+            listed(&topics, NAMED_TOPICS_MAX)
+        )
+    })
 }
 
 /// Missing replicas are only a notice while a node restarts or joins, unless one is down.
@@ -204,6 +221,8 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
         withheld_trouble(registry).map(|text| (Kind::HeldBack, text)),
         old_replicas_trouble(registry).map(|text| (Kind::HeldBack, text)),
         replication_trouble(registry).map(|text| (kind_of_missing_replicas(node, now), text)),
+        zone_trouble(registry).map(|text| (kind_of_missing_replicas(node, now), text)),
+        registry.policies().short_ttl_warning().map(|text| (Kind::ShortTtl, text)),
         (!registry.startup().is_over()).then(|| (Kind::Starting, registry.startup().sentence())),
         registry.is_draining().then(|| (Kind::Draining, drain_trouble(node, unfinished))),
     ];

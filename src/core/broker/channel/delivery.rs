@@ -29,6 +29,9 @@ const DUPLICATE_ID_DELAY: Duration = Duration::from_secs(1);
 /// How long a message is deferred if its record is damaged or its chapter is being handed over.
 const STALLED_DELAY: Duration = Duration::from_secs(1);
 
+/// How long an expired message is deferred while its node is out of touch.
+const WITHHELD_DELAY: Duration = Duration::from_secs(5);
+
 /// What a pull needs of the topic.
 pub(crate) struct PullSource<'a, D: Disk> {
     pub(crate) logs: &'a mut TopicLogs<D>,
@@ -36,6 +39,8 @@ pub(crate) struct PullSource<'a, D: Disk> {
     pub(crate) keeps_bodies: bool,
     /// Whether the topic has dead letters, which must not die again.
     pub(crate) is_dead_topic: bool,
+    /// Whether the node is out of touch, and so must not end replicated messages for their age.
+    pub(crate) withholds_expired: bool,
     pub(crate) steps: &'a ClockSteps,
     pub(crate) key_check: &'a KeyCheck,
     pub(crate) reads: &'a mut DiskReads,
@@ -51,6 +56,7 @@ struct Filling<'a> {
     fresh: u64,
     keeps_bodies: bool,
     is_dead_topic: bool,
+    withholds_expired: bool,
     /// Judges the age of each message.
     cut: Cut<'a>,
     /// Whether two messages may have the same id, because they come from two nodes or one is a
@@ -73,7 +79,15 @@ impl Channel {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
-        let PullSource { logs, keeps_bodies, is_dead_topic, steps, key_check, reads } = source;
+        let PullSource {
+            logs,
+            keeps_bodies,
+            is_dead_topic,
+            withholds_expired,
+            steps,
+            key_check,
+            reads,
+        } = source;
         self.expire(now, wakes);
         self.review_canaries(wakes);
         self.begin_throttled_pull(consumer, now, wakes);
@@ -92,6 +106,7 @@ impl Channel {
             fresh: 0,
             keeps_bodies,
             is_dead_topic,
+            withholds_expired,
             cut: Cut::by_age(self.rules, now, steps),
             may_have_duplicate_ids: logs.has_others(),
             until_id: None,
@@ -613,7 +628,10 @@ impl Filling<'_> {
     #[cold]
     fn end_expired(&self, channel: &mut Channel, pending: PendingMessage, record: &Record<'_>) {
         mutant!(DropsExpiredFailedJob, return channel.drop_expired(&pending));
-        if (pending.has_run() || is_returned(record)) && !self.is_dead_topic {
+        if self.withholds_expired && pending.log_id.is_chapter() {
+            let withheld = PendingMessage { turn: Turn::Waits, ..pending };
+            channel.defer(withheld, self.now.after(WITHHELD_DELAY));
+        } else if (pending.has_run() || is_returned(record)) && !self.is_dead_topic {
             channel.set_aside(pending, DeadCause::new(DeadReason::Expired, ""));
         } else {
             channel.drop_expired(&pending);

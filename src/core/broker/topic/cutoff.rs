@@ -196,7 +196,7 @@ mod tests {
             topic.publish(&mut batch, &ids, second(number), wakes).unwrap();
         }
         // As after its delivery, which does not wait for the messages before it.
-        topic.channels.get_mut("c").unwrap().keep_pending(|_| false, wakes);
+        topic.channels.get_mut("c").unwrap().drop_waiting(|_| true);
 
         topic.drop_older_in_channel("c", second(2).wall, second(100), wakes).unwrap();
         assert_eq!(topic.unexported(), 1);

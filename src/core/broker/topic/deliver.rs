@@ -100,6 +100,7 @@ impl<D: Disk> Topic<D> {
             self.drop_excess(now)?;
         }
         let keeps_bodies = self.name.is_ephemeral();
+        let withholds_expired = self.limits.are_used() && !self.may_drop(now);
         if self.is_exiting {
             // Another topic may use the files already.
             return Ok(Pulled::default());
@@ -111,6 +112,7 @@ impl<D: Disk> Topic<D> {
             logs: &mut self.logs,
             keeps_bodies,
             is_dead_topic: self.name.ends_with(DEAD_SUFFIX),
+            withholds_expired,
             steps: &self.settings.clock_steps,
             key_check: self.keys.check(),
             reads,

@@ -36,6 +36,11 @@ impl<D: Disk> Topic<D> {
         !self.has_ended_deliveries && self.gate.delivers(now.mono, self.logs.chapter_count() > 0)
     }
 
+    /// Whether its policies may drop messages now.
+    pub(crate) fn may_drop(&self, now: Now) -> bool {
+        self.logs.chapter_count() == 0 || self.gate.may_drop_replicated(now.mono)
+    }
+
     /// Whether the topic has stored or delivered messages as a home, since its gate was last
     /// closed.
     pub fn has_worked_as_home(&self) -> bool {

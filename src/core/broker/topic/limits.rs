@@ -4,6 +4,9 @@
 //! consumer has had and no channel has deferred. Replayed messages do not count either, and no
 //! limit drops them.
 //! `gathered` has the exception for a backlog that a home has received.
+//!
+//! While its node is out of touch, a topic with chapters drops nothing for its age or size. Only a
+//! publish still replaces the oldest message of a full queue.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -163,14 +166,19 @@ impl<D: Disk> Topic<D> {
             self.drop_unreleased(released.take(), now, &mut bytes_left)?;
         }
         let steps = &self.settings.clock_steps;
+        let may_drop = self.may_drop(now);
         for channel in self.channels.values_mut().filter(|channel| channel.rules().has_limits()) {
             mutant!(DeliversExpired, break);
             let mut rules = *channel.rules();
+            rules.message_ttl.take_if(|_| !may_drop);
             if !channel.measure_if_over(Waiting::default(), &mut self.logs, &mut bytes_left)? {
                 // Until the rest is read, the channel may only seem to have too many bytes.
                 rules.max_bytes = None;
             }
-            if self.limits.spares_gathered() && has_gathered(channel, &self.logs, &self.chapters) {
+            if !may_drop
+                || self.limits.spares_gathered()
+                    && has_gathered(channel, &self.logs, &self.chapters)
+            {
                 let raised = channel.limited().raise_limits(size_in_channel(released), &rules);
                 channel.drop_merged(raised, &mut self.logs, now, steps, &mut bytes_left)?;
                 rules.overflow = None;
@@ -178,7 +186,7 @@ impl<D: Disk> Topic<D> {
             channel.drop_excess(rules, &mut self.logs, now, steps, &mut bytes_left)?;
             self.next_due = self.next_due.min(channel.next_due());
         }
-        if bytes_left > 0 {
+        if bytes_left > 0 && may_drop {
             self.limits.set_lowered(false);
         }
         Ok(bytes_left == 0)
@@ -193,7 +201,9 @@ impl<D: Disk> Topic<D> {
     ) -> io::Result<()> {
         let mut rules = *self.limits.rules();
         let settings = Arc::clone(&self.settings);
-        if self.limits.spares_gathered() && self.has_gathered_backlog() {
+        let may_drop = self.may_drop(now);
+        rules.message_ttl.take_if(|_| !may_drop);
+        if !may_drop || self.limits.spares_gathered() && self.has_gathered_backlog() {
             let new = published.map(|batch| Waiting::of(batch.len(), batch.bytes()));
             let raised = self.backlog().raise_limits(new.unwrap_or_default(), &rules);
             while self.backlog().overflows(&raised)

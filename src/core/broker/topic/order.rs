@@ -21,6 +21,7 @@ use std::sync::atomic::AtomicU64;
 
 use grapevine_storage::{ChapterName, Disk};
 
+use crate::Rules;
 use crate::limits::Cut;
 use crate::topic_log::TopicLogs;
 use crate::{Channel, KeyExtractor, Named, Now, Policy, Topic, Wakes};
@@ -139,9 +140,11 @@ impl<D: Disk> Topic<D> {
     /// Runs the periodic check of all key queues. It also finds consumers that wait for a message
     /// which has gone to another node.
     pub(crate) fn sweep_key_queues(&mut self, now: Now) {
+        let may_drop = self.may_drop(now);
         for (name, channel) in &mut self.channels {
             if channel.is_ordered() {
-                let cut = Cut::by_age(*channel.rules(), now, &self.settings.clock_steps);
+                let rules = if may_drop { *channel.rules() } else { Rules::default() };
+                let cut = Cut::by_age(rules, now, &self.settings.clock_steps);
                 channel.sweep_key_queues(&mut self.logs, &cut);
             }
             if channel.has_free_key() || channel.has_outdated_canaries() {

@@ -106,24 +106,6 @@ fn a_replay_at_a_home_begins_where_the_next_home_could_continue_it() {
 }
 
 #[test]
-fn a_replay_that_the_replicas_do_not_retain_any_more_ends_at_a_former_home() {
-    let mut home = successor_of(&mut with_messages(10));
-    let rules = Rules { retention: Some(Duration::from_secs(3_600)), ..Rules::default() };
-    let topic = Pattern::new("*").expect("valid");
-    let policy = Policy { topic, channel: None, rules, fields: Default::default() };
-    home.node.lock().set_policies(&Arc::new(Policies::new(vec![policy])));
-    assert_eq!(home.pull("c", 10).len(), 10);
-    home.take(Step::Finish { channel: "c", pick: 0, count: 10 });
-
-    let mut core = home.node.lock();
-    crate::edge_tests::seek(&mut core, Seek::new(Target::Oldest, false), NOW);
-    for (is_finished, depth) in [(false, 10), (true, 0)] {
-        core.end_stranded_replays(|_| is_finished);
-        assert_eq!(core.stats(NOW, &|_| true).channels[0].depth, depth);
-    }
-}
-
-#[test]
 fn records_of_another_replica_come_like_published_ones() {
     let mut writer = with_messages(1);
     let mut successor = successor_of(&mut writer);

@@ -14,7 +14,6 @@ use grapevine_hooks::{mutant, sometimes};
 use grapevine_protocol::Moment;
 
 use super::Replicator;
-use super::replica::Role;
 use crate::events::{Config, Output};
 use crate::frame::{Frame, Notice, Payload};
 
@@ -81,25 +80,7 @@ impl Replicator {
             self.stream_lost(now, node);
         }
         self.stalled(now, stalls);
-        if !has_stepped_down {
-            self.ask_before_delivering(now);
-        }
         self.review_homes(now);
-    }
-
-    /// Lets this node ask what is finished before it delivers its chapters again, because they may
-    /// have failed over meanwhile. A home does that for its whole topic.
-    fn ask_before_delivering(&mut self, now: Moment) {
-        let shared = self.replicas.iter().filter(|(chapter, replica)| {
-            replica.role() != Role::Secondary
-                && replica.state().replica_nodes.len() > 1
-                && !self.homes.has_home(&chapter.topic)
-        });
-        for chapter in Vec::from_iter(shared.map(|(chapter, _)| chapter.clone())) {
-            self.active.insert(&chapter);
-            self.become_candidate(now, &chapter);
-        }
-        self.outputs.push_back(Output::Rejoined);
     }
 
     /// The frame for a stream that has just opened, if this node has stepped down. It must not wait

@@ -83,7 +83,8 @@ impl Output {
             | Self::AddRetries { .. }
             | Self::SaveIds(_)
             | Self::ForgetIds(_)
-            | Self::Rejoined
+            | Self::Contact { .. }
+            | Self::Forgotten
             | Self::LeasesChanged { .. }
             | Self::CheckDisk => None,
         }

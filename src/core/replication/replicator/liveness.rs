@@ -1,6 +1,6 @@
 //! Which other nodes run, as gossip and the ends of streams show it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -19,6 +19,8 @@ pub(super) struct Liveness {
     gone: BTreeMap<NodeId, Moment>,
     /// When the stream to such a node ended, or carried the first request that got no answer.
     silent_since: BTreeMap<NodeId, Moment>,
+    /// The members and the gone nodes that were last listed in another zone.
+    elsewhere: BTreeSet<NodeId>,
     /// Whether gossip has reached the cluster, or knows that this node is its first one.
     has_found_cluster: bool,
     crashes: Crashes,
@@ -56,6 +58,8 @@ impl Liveness {
             }
         }
 
+        self.elsewhere.retain(|node| !members.contains_key(node) && self.gone.contains_key(node));
+        self.elsewhere.extend(members.values().filter(|it| !it.is_same_zone).map(|it| it.node));
         self.members = members;
         self.members_since.get_or_insert(now);
         Some(change)
@@ -136,6 +140,11 @@ impl Liveness {
 
     pub(super) fn is_same_zone(&self, node: NodeId) -> bool {
         self.member(node).is_some_and(|member| member.is_same_zone)
+    }
+
+    /// The nodes of other zones, whether they run or not.
+    pub(super) fn in_other_zones(&self) -> impl Iterator<Item = NodeId> {
+        self.elsewhere.iter().copied()
     }
 
     pub(super) fn is_draining(&self, node: NodeId) -> bool {

@@ -72,6 +72,7 @@ impl Replicator {
         ring.sort_by_key(|&node| {
             (
                 self.is_silent(node, topic),
+                self.is_probed(node),
                 !followed.contains(&node),
                 self.liveness.is_same_zone(node),
                 self.has_low_disk(node),

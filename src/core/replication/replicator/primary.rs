@@ -228,10 +228,11 @@ impl Replicator {
     ) -> Vec<NodeId> {
         let replica = &self.replicas[chapter];
         let is_silent = |node: &NodeId| self.is_silent(*node, &chapter.topic);
-        let spare = available.iter().filter(|node| !chosen.contains(node) && !is_silent(node));
+        let answers = |node: &NodeId| !is_silent(node) && !self.is_probed(*node);
+        let spare = available.iter().filter(|node| !chosen.contains(node) && answers(node));
         let mut spare = Vec::from_iter(spare.copied());
         spare.sort_by_key(|&node| (replica.bytes_behind(node), self.liveness.is_same_zone(node)));
-        spare.truncate(chosen.iter().filter(|node| is_silent(node)).count());
+        spare.truncate(chosen.iter().filter(|node| !answers(node)).count());
         spare
     }
 

@@ -22,6 +22,7 @@ use super::replica::{Promise, Replica};
 use super::stream::Stream;
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::Output;
+use crate::frame::StatusKind;
 
 /// How long a publish waits for enough nodes before it is refused. That covers the start of a node,
 /// and the copy to another one after a replica was lost.
@@ -178,17 +179,19 @@ impl Replicator {
             && self.available_nodes(now).iter().any(|node| self.is_healthy_elsewhere(*node))
     }
 
-    /// Whether a chapter with the other replicas `nodes` should get one in another zone. Without a
-    /// home, the chapters of an ordered topic must stay together instead.
+    /// Whether a chapter with the other replicas `nodes` should get one in another zone.
     pub(super) fn should_leave_zone(
         &self,
         now: Moment,
         chapter: &Chapter,
         nodes: &[NodeId],
     ) -> bool {
-        self.lack_other_zone(now, nodes)
-            && (!self.ordered_topics.contains(&chapter.topic)
-                || self.homes.has_home(&chapter.topic))
+        self.lack_other_zone(now, nodes) && self.may_leave_zone(&chapter.topic)
+    }
+
+    /// Without a home, the chapters of an ordered topic must stay together instead.
+    pub(super) fn may_leave_zone(&self, topic: &TopicName) -> bool {
+        !self.ordered_topics.contains(topic) || self.homes.has_home(topic)
     }
 
     pub(super) fn appended(&mut self, now: Moment, chapter: &Chapter, end: Position) {
@@ -215,8 +218,12 @@ impl Replicator {
             .retain(|chapter| replicas.get(chapter).is_some_and(Replica::has_waiting_publishers));
         let chapters = Vec::from_iter(self.awaiting_durability.iter().cloned());
         for chapter in chapters.iter() {
-            self.note_silent_nodes(now, chapter);
-            self.note_stalled_streams(now, chapter);
+            let has_silent = self.note_silent_nodes(now, chapter);
+            let has_stalled = self.note_stalled_streams(now, chapter);
+            if has_silent || has_stalled {
+                self.active.insert_all();
+                self.probe_quiet_nodes(now, chapter);
+            }
         }
         for chapter in chapters.iter() {
             self.acknowledge(now, chapter);
@@ -224,11 +231,12 @@ impl Replicator {
     }
 
     /// Notes the nodes that are late with the records of a chapter, and have fallen silent. One
-    /// that has confirmed their arrival is silent only about this topic.
-    fn note_silent_nodes(&mut self, now: Moment, chapter: &Chapter) {
+    /// that has confirmed their arrival is silent only about this topic. Returns whether any is new.
+    fn note_silent_nodes(&mut self, now: Moment, chapter: &Chapter) -> bool {
         if self.is_blocked(&chapter.topic) {
-            return; // the records have not left this node
+            return false; // the records have not left this node
         }
+        let mut has_news = false;
         let is_long = |since| now.since(since) >= self.config.replication_timeout;
         for (node, frame, since) in self.replicas[chapter].late_peers() {
             let Some(stream) = self.streams.get_mut(&node).filter(|_| is_long(since)) else {
@@ -240,16 +248,16 @@ impl Replicator {
             } else {
                 frame > 0 && stream.silent_topics.insert(chapter.topic.clone())
             };
-            if is_new {
-                self.active.insert_all();
-            }
+            has_news |= is_new;
         }
+        has_news
     }
 
     /// Notes the silent nodes to which a chapter's records cannot even be sent, because they have
     /// not confirmed those of other chapters. If these are finished, no publisher of theirs notices
-    /// the silence.
-    fn note_stalled_streams(&mut self, now: Moment, chapter: &Chapter) {
+    /// the silence. Returns whether there are any.
+    fn note_stalled_streams(&mut self, now: Moment, chapter: &Chapter) -> bool {
+        let mut has_news = false;
         let timeout = self.config.replication_timeout;
         let replica = &self.replicas[chapter];
         for &node in replica.in_sync() {
@@ -259,7 +267,35 @@ impl Replicator {
             if is_quiet && !stream.is_silent && stream.is_stalled_with(chapter) {
                 stream.is_silent = true;
                 stream.late_at = Some(now);
-                self.active.insert_all();
+                has_news = true;
+            }
+        }
+        has_news
+    }
+
+    /// Asks the quiet nodes for a sign of life. A whole zone may be silent, and a publisher cannot
+    /// wait for its nodes one after another.
+    fn probe_quiet_nodes(&mut self, now: Moment, chapter: &Chapter) {
+        for node in self.available_nodes(now) {
+            let Some(stream) = self.streams.get_mut(&node) else { continue };
+            let is_quiet = now.since(stream.received_at) >= self.config.replication_timeout / 2;
+            if is_quiet && !stream.is_silent && !std::mem::replace(&mut stream.is_probed, true) {
+                self.send_status(now, node, chapter, StatusKind::Ask);
+            }
+        }
+    }
+
+    /// Whether a node has yet to give such a sign.
+    pub(super) fn is_probed(&self, node: NodeId) -> bool {
+        self.streams.get(&node).is_some_and(|stream| stream.is_probed)
+    }
+
+    /// Finds other replicas for the publishers that wait for one, after a node has given its sign.
+    pub(super) fn choose_spares(&mut self, now: Moment) {
+        for chapter in Vec::from_iter(self.awaiting_durability.iter().cloned()) {
+            let replica = self.replicas.get(&chapter);
+            if replica.is_some_and(|it| it.is_primary() && it.is_short_of_replicas()) {
+                self.reconcile_primary(now, &chapter);
             }
         }
     }

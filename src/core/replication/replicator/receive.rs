@@ -67,9 +67,12 @@ impl Replicator {
         let Some(stream) = self.streams.get_mut(&from) else { return };
         stream.received_at = now;
         stream.is_silent = false;
+        let was_probed = std::mem::take(&mut stream.is_probed);
         if let Err(error) = self.handle_frames(now, from, bytes) {
             self.stream_lost(now, from);
             self.outputs.push_back(Output::Close { node: from, reason: error.to_string() });
+        } else if was_probed {
+            self.choose_spares(now);
         }
     }
 
@@ -160,6 +163,10 @@ impl Replicator {
             return Err(FrameError::OldRevision);
         }
         self.stream_of_frame(from).revision = revision;
+        if self.stream_of_frame(from).was_forgotten && revision > REVISION_MIN {
+            self.send_about_node(from, Payload::Forgotten);
+        }
+        self.review_contact(now);
 
         self.send_all_nodes(from);
         self.send_absences(from);
@@ -259,6 +266,7 @@ impl Replicator {
             Payload::Fitness(fitness) => self.receive_fitness(from, fitness),
 
             Payload::Capacity(capacity) => self.receive_capacity(from, capacity),
+            Payload::Forgotten => self.receive_forgotten(now, from),
             Payload::HasLeft => self.stream_of_frame(from).has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
             _ => unreachable!("the caller handles frames about chapters and topics"),

@@ -330,6 +330,39 @@ impl Replicator {
         delivered.map(|(id, it)| on_fewer_nodes(it, self.factor_of(id, it).min(2))).sum()
     }
 
+    /// The unfinished messages whose replicas are all in this node's zone, although the cluster has
+    /// another one. They are by topic, and only those whose primary is this node.
+    pub fn messages_in_one_zone(&self) -> BTreeMap<TopicName, u64> {
+        let mut all = BTreeMap::new();
+        if !self
+            .liveness
+            .in_other_zones()
+            .any(|it| self.expects(it) && !self.liveness.is_draining(it))
+        {
+            return all;
+        }
+        for (chapter, replica) in self.replicas.iter().filter(|(_, it)| it.is_primary()) {
+            // The newest records of an open chapter are only on their way.
+            let is_on_its_way = replica.is_open()
+                && replica.in_sync().iter().any(|node| self.is_healthy_elsewhere(*node));
+            let end_in = |is_own_zone| {
+                let ends = replica.remote_ends();
+                let ends = ends.filter(|(it, _)| self.liveness.is_same_zone(*it) == is_own_zone);
+                ends.map(|(_, end)| end.seq).max().unwrap_or(0)
+            };
+            let messages = replica.count_unfinished(end_in(false), end_in(true));
+            let wants_replicas = self.factor_of(chapter, replica) > 1;
+            if messages > 0
+                && wants_replicas
+                && !is_on_its_way
+                && self.may_leave_zone(&chapter.topic)
+            {
+                *all.entry(chapter.topic.clone()).or_default() += messages;
+            }
+        }
+        all
+    }
+
     fn under_replicated(&self, chapter: &Chapter, replica: &Replica) -> u64 {
         let factor = self.factor_of(chapter, replica);
         // Retained messages do without replicas rather than fill a disk.

@@ -20,6 +20,8 @@ pub(super) struct Stream {
     pub(super) received_at: Moment,
     /// Whether the node was late with records, and has sent nothing since. No topic waits for it.
     pub(super) is_silent: bool,
+    /// Whether it was asked for a sign of life because another node is silent, and has given none.
+    pub(super) is_probed: bool,
     /// The topics whose records it has got and not stored in time, and about which it has sent
     /// nothing since. They are [blocked](super::blocked) there, and do not wait for it.
     pub(super) silent_topics: BTreeSet<TopicName>,
@@ -47,6 +49,8 @@ pub(super) struct Stream {
     pub(super) sent_rebuilds: RebuildReport,
     /// Whether this node can open a connection to it, as far as it has tried.
     pub(super) takes_connections: bool,
+    /// Whether this node had given it up when the stream opened.
+    pub(super) was_forgotten: bool,
     /// The other node's epoch.
     pub(super) epoch: u64,
     /// Number of frames sent, and of frames read.
@@ -104,6 +108,7 @@ impl Stream {
             rebuilds: RebuildReport::default(),
             sent_rebuilds: RebuildReport::default(),
             takes_connections: true,
+            was_forgotten: false,
             sent: 0,
             read: 0,
             asked_since: None,
@@ -111,6 +116,7 @@ impl Stream {
             full_at: None,
             received_at: Moment::default(),
             is_silent: false,
+            is_probed: false,
             silent_topics: BTreeSet::new(),
             late_at: None,
             peer_processed: 0,
@@ -123,9 +129,9 @@ impl Stream {
         }
     }
 
-    /// Whether the node is silent, at least about one topic.
+    /// Whether the node may be silent, at least about one topic.
     pub(super) fn is_partly_silent(&self) -> bool {
-        self.is_silent || !self.silent_topics.is_empty()
+        self.is_silent || self.is_probed || !self.silent_topics.is_empty()
     }
 
     /// Whether records of a chapter wait until the other node has confirmed an earlier group.

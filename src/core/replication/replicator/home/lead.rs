@@ -32,7 +32,7 @@ impl Replicator {
 
     /// Notes that this process has stood still. Its homes ask all nodes again, because nodes that
     /// were gone before may have come back, and made a claim.
-    pub(in crate::replicator) fn stalled(&mut self, now: Moment, stalls: u64) {
+    pub(in crate::replicator) fn lead_anew(&mut self, now: Moment, stalls: u64) {
         self.homes.note_stall(now, stalls);
         mutant!(ServesOnAfterStall, return);
 

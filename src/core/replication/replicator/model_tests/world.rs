@@ -233,7 +233,8 @@ impl World {
             | Output::AddRetries { .. }
             | Output::Bookkeeping(_)
             | Output::SaveIds { .. }
-            | Output::Rejoined
+            | Output::Contact { .. }
+            | Output::Forgotten
             | Output::CheckDisk
             | Output::ForgetIds { .. } => Err(format!("{x} has no home, but asks for {output:?}")),
             Output::Close { .. }

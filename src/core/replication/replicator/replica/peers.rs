@@ -294,6 +294,11 @@ impl Replica {
         self.peers.get(&node)?.has
     }
 
+    /// Whether `node` has yet to answer a question on its present stream.
+    pub(crate) fn has_open_question(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.open_questions > 0)
+    }
+
     /// The number of records that `node` is known to have.
     pub(crate) fn records_at(&self, node: NodeId) -> u64 {
         self.end_at(node).map_or(0, |end| end.seq)
