@@ -256,9 +256,14 @@ impl ReplayLedger {
         }
     }
 
-    /// Notes the end of a job with a lease. The replays so far need not deliver it once more.
+    /// Notes the end of a job with a lease.
     pub(crate) fn finished_lease(&mut self, number: u64, topic: u32, channel: u32) {
         self.finished_leases.insert((number, channel));
+        self.spare(number, topic, channel);
+    }
+
+    /// Notes the end of a job that the replays so far have left with its worker.
+    pub(crate) fn spare(&mut self, number: u64, topic: u32, channel: u32) {
         for replay in self.replays.iter_mut().filter(|replay| replay.is_of(topic, channel)) {
             replay.note_spared(number);
         }

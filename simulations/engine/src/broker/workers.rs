@@ -12,7 +12,6 @@ mod requests;
 mod running;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_broker::{DeadLetter, DeadReason, Rules};
@@ -55,16 +54,25 @@ struct Job {
     histories: BTreeMap<u64, History>,
     /// Whether a worker has done it, or it is a dead letter.
     has_ended: bool,
+    /// When it has first ended in any way.
+    first_ended_at: Option<u64>,
     returned_at: Option<u64>,
     /// The ids that its returns from the dead letters have given it.
     returned_ids: Vec<u64>,
     /// When nodes have accepted its REQs, each with the id of the message.
     requeues: Vec<(u64, u64)>,
+    /// Its id, if no delivery has followed its last retry.
+    retried_id: Option<u64>,
     /// When it was delivered, answered, retried, cancelled, made a dead letter, or compacted.
     events: Vec<u64>,
 }
 
 impl Job {
+    fn end(&mut self, now: u64) {
+        self.has_ended = true;
+        self.first_ended_at.get_or_insert(now);
+    }
+
     /// Whether a fault may have lost what happened to this job, or have left a second copy of it.
     fn is_touched_by(&self, faults: &Faults) -> bool {
         self.events.iter().any(|at| faults.touch(*at))
@@ -85,8 +93,6 @@ struct History {
     cancelled_at: Option<u64>,
     /// Whether any worker has failed at it, or is going to.
     has_failed: bool,
-    /// Whether its first delivery came after a replay. It may have expired before that.
-    began_in_replay: bool,
     /// The node that has last frozen while one of its workers ran the job.
     frozen_node: Option<usize>,
 }
@@ -114,8 +120,8 @@ pub(crate) struct WorkerLedger {
     channels: u32,
     /// The rules that operators have set so far. A node may follow any of them.
     policies: Vec<Rules>,
-    /// The times in which the newest of them dropped no messages.
-    times_without_drops: Vec<Range<u64>>,
+    /// When nodes have counted messages as dropped by a policy, and in which channel.
+    drops: Vec<(u64, Option<u32>)>,
     messages: BTreeMap<u64, Published>,
     jobs: BTreeMap<(u64, u32), Job>,
     running: Vec<RunningJob>,
@@ -138,7 +144,7 @@ impl WorkerLedger {
         Self {
             channels,
             policies: vec![rules],
-            times_without_drops: Vec::from_iter((!rules.drops()).then_some(0..u64::MAX)),
+            drops: Vec::new(),
             messages: BTreeMap::new(),
             jobs: BTreeMap::new(),
             running: Vec::new(),
@@ -170,13 +176,7 @@ impl WorkerLedger {
         }
     }
 
-    pub(crate) fn policy_set(&mut self, rules: Rules, now: u64) {
-        if let Some(last) = self.times_without_drops.last_mut() {
-            last.end = last.end.min(now);
-        }
-        if !rules.drops() {
-            self.times_without_drops.push(now..u64::MAX);
-        }
+    pub(crate) fn policy_set(&mut self, rules: Rules) {
         self.policies.push(rules);
     }
 
@@ -221,19 +221,16 @@ impl WorkerLedger {
         let Delivered { id, attempts, number } = message;
         let published = self.messages[&number];
         let is_shared = self.is_shared(message);
+        let replays = self.count_replays(number, channel);
         let job = self.jobs.entry((number, channel)).or_default();
         // A replay gets the original of a returned dead letter, and never its copy.
-        let replays = match job.returned_ids.contains(&id) {
-            true => 0,
-            false => self.requests.count_replays(channel, published, published.sent_at),
-        };
+        let replays = if job.returned_ids.contains(&id) { 0 } else { replays };
         let is_replayed = replays > 0;
         // A publish in a fault's time may be stored twice.
         let is_touched =
             job.is_touched_by(&self.faults) || self.faults.touch(published.sent_at) || is_shared;
         job.events.push(now);
-        let first = History { began_in_replay: is_replayed, ..History::default() };
-        let history = job.histories.entry(id).or_insert(first);
+        let history = job.histories.entry(id).or_default();
         history.last = Run { began_at: now, attempts };
         let broken = |rule: Rule, what: String| {
             Err(rule.broken(node, format!("channel=c{channel} message={number} {what}")))
@@ -277,21 +274,22 @@ impl WorkerLedger {
         if let Some(finished_at) = history.finished_at {
             // A move may have copied the job for each channel, and a replay gets all copies.
             let is_meant = history.finishes <= replays * self.channels as usize;
-            // A seek takes a running job back, and may send it again before its FIN arrives.
+            // With `in_order`, a seek takes a running job back. It may send it again before its FIN
+            // arrives.
             let has_crossed = self.requests.may_seek(channel, published.sent_at)
                 && self.pulled.get(&(number, channel)).is_some_and(|at| *at < finished_at);
-            // A start finds the deferred publishes again that a rewound channel has not passed.
-            let is_found_again = !published.delay.is_zero()
-                && self.requests.may_seek(channel, 0)
-                && self.faults.has_end_since(finished_at);
             let is_overtaken = self.requests.may_overtake_answer(channel, finished_at);
-            if is_meant || has_crossed || is_found_again || is_overtaken {
+            if is_meant || self.may_be_in_order() && (has_crossed || is_overtaken) {
                 return Ok(());
             }
             return broken(STAYS_FINISHED, format!("attempts={attempts} replays={replays}"));
         }
 
-        let may_be_replayed = |since| self.requests.may_replay(channel, published, since);
+        // With `in_order`, a replay ends the delays of the jobs that must follow it.
+        let may_be_replayed = |since| {
+            replays > 0
+                || self.may_be_in_order() && self.requests.may_replay(channel, published, since)
+        };
         let Some(requeue) = history.requeue.filter(|it| !may_be_replayed(it.of.began_at)) else {
             return Ok(());
         };
@@ -326,7 +324,7 @@ impl WorkerLedger {
                 let run = Some(history.last.began_at);
                 history.finishes += usize::from(history.last_finished_run != run);
                 history.last_finished_run = run;
-                job.has_ended = true;
+                job.end(now);
             }
             Answer::Requeue(delay) => {
                 let attempts = history.last.attempts;
@@ -352,15 +350,20 @@ impl WorkerLedger {
         now: u64,
     ) -> Result<(), Violation> {
         let job = self.jobs.entry((number, channel)).or_default();
-        job.has_ended = true;
+        job.end(now);
         self.running.retain(|it| !it.is((number, channel), letter.message.id));
         self.letters.push(letter.clone());
         let is_touched = job.is_touched_by(&self.faults);
         job.events.push(now);
+        if letter.reason == DeadReason::Expired && !self.may_have_expired(number, now) {
+            let what = format!("channel=c{channel} message={number} expired=false");
+            return Err(DIES_OF_FAILURES.broken(node, what));
+        }
         if letter.reason != DeadReason::MaxAttempts {
             return Ok(());
         }
 
+        let job = &self.jobs[&(number, channel)];
         let history = job.histories.get(&letter.message.id).copied().unwrap_or_default();
         let mut limits = self.policies.iter().filter_map(|rules| rules.max_attempts);
         let is_used_up = limits.any(|max| letter.attempts >= max);
@@ -411,8 +414,8 @@ impl WorkerLedger {
         for (&number, _) in self.messages.iter().filter(|(_, it)| it.last_stored_at < u64::MAX) {
             for channel in 0..self.channels {
                 let job = self.jobs.get(&(number, channel)).unwrap_or(&unseen);
-                let may_be_dropped =
-                    self.may_be_dropped_on_request(number, channel) || self.may_expire(job);
+                let may_be_dropped = self.may_be_dropped_on_request(number, channel)
+                    || self.may_be_dropped_by_policy(number, channel, u64::MAX);
                 // A real node keeps a returned dead letter until its copy has its replicas.
                 let is_letter =
                     job.returned_at.is_some_and(|at| self.faults.is_just_before_lost_machine(at));
@@ -440,32 +443,23 @@ impl WorkerLedger {
         })
     }
 
-    /// The longest backoff of a replayed job that cannot move. Without a retention, no other node
-    /// has such a job if the rest of its chapter is finished.
-    pub(crate) fn backoff_of_local_replays(&self) -> Duration {
-        let stays = self.requests.has_replay()
-            && self.policies.iter().any(|rules| rules.retention.is_none());
-        let backoffs = self.policies.iter().filter_map(|rules| rules.backoff).filter(|_| stays);
-        backoffs.filter_map(|it| it.delays().max()).max().unwrap_or_default()
+    fn may_be_in_order(&self) -> bool {
+        self.policies.iter().any(|rules| rules.in_order.is_some())
     }
 
-    /// Whether `message_ttl` or `drop_oldest` may drop a job. They spare one that was requeued, or
-    /// returned from the dead letters.
-    fn may_expire(&self, job: &Job) -> bool {
-        // Without retention, a replay ends when its messages move.
-        let keeps_replays = self.policies.iter().all(|rules| rules.retention.is_some());
-        let is_remembered = |(at, id): &(u64, u64)| {
-            // The failover has not waited for the node that knows of the requeue, because no policy
-            // could drop the job then.
-            let is_unknown =
-                self.times_without_drops.iter().any(|it| self.faults.share_stops_in_turn(*at, it));
-            !self.faults.may_lose(*at, *at)
-                && !is_unknown
-                && (keeps_replays || !job.histories[id].began_in_replay)
+    /// The number of replays that may bring a job again, because it has ended before them.
+    fn count_replays(&self, number: u64, channel: u32) -> usize {
+        if self.policies.iter().all(|rules| rules.retention.is_none()) {
+            return 0;
+        }
+        let published = self.messages[&number];
+        let ended_at = self.jobs.get(&(number, channel)).and_then(|job| job.first_ended_at);
+        let has_ended_before = |at: &u64| {
+            ended_at.is_some_and(|ended_at| ended_at < *at)
+                || self.may_be_dropped_on_request(number, channel)
+                || self.may_be_dropped_by_policy(number, channel, *at)
         };
-        self.policies.iter().any(Rules::drops)
-            && job.returned_at.is_none()
-            && !job.requeues.iter().any(is_remembered)
+        self.requests.replays(channel, published).filter(has_ended_before).count()
     }
 }
 

@@ -167,6 +167,11 @@ impl Session {
         self.legs.iter().filter(is_needless).map(|(&number, _)| number).collect()
     }
 
+    /// Notes that the gateway has woken up from a freeze `at` this time.
+    pub(crate) fn note_stall(&mut self, at: Moment) {
+        self.table.note_stall(at);
+    }
+
     /// Takes a frame of a leg. A message carries its number as its timestamp.
     pub(crate) fn receive(&mut self, leg: u32, frame: Frame, now: Moment, steps: &mut Vec<Step>) {
         let Some(open) = self.legs.get_mut(&leg) else { return };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_broker::{DeadLetter, Now, Overflow, Rules};
+use grapevine_broker::{DeadLetter, DeadReason, Now, Overflow, Rules};
 
 use super::rules::{DEAD_LETTERS, LIMIT_HOLDS, ONLY_BY_POLICY, RETAINED, broken};
 use super::{ChannelEntry, EntryState, Ledger, Message, TopicLedger};
@@ -47,7 +47,8 @@ impl Ledger {
             let Some(message) = ledger.messages.get_mut(number) else { continue };
             let (order, wall) = stored(number);
             let is_old = rules.message_ttl.is_some_and(|ttl| {
-                i128::from(now.wall) - i128::from(wall) >= ttl.as_nanos() as i128
+                i128::from(now.wall) - i128::from(wall.max(message.deliver_at))
+                    >= ttl.as_nanos() as i128
             });
             let newer = newest.iter().filter(|other| **other > order).count() as u64;
             let is_beyond = rules.overflow == Some(Overflow::DropOldest)
@@ -59,7 +60,7 @@ impl Ledger {
                 why = match entry.state {
                     EntryState::InFlight { .. } => "in-flight",
                     _ if entry.attempts.0 > 0 => "a-consumer-had-it",
-                    _ if message.deliver_at != 0 => "deferred",
+                    _ if message.deliver_at != 0 && !is_old => "deferred",
                     _ => "",
                 };
                 if !message.may_be_gone {
@@ -100,21 +101,20 @@ impl Ledger {
             let what = format!("channel=c{channel} message={number} attempts={attempts}");
             return broken(DEAD_LETTERS, local, &what);
         }
-        let Some(ttl) = rules.message_ttl.filter(|_| attempts == 1) else { return Ok(()) };
-        let ledger = self.topics.get(&local).filter(|ledger| !ledger.is_uncertain);
-        let known = ledger.and_then(|ledger| ledger.messages.get(&number));
-        let is_new = known.is_some_and(|message| {
-            let entry = message.entries.get(&channel);
-            message.deliver_at == 0
-                && entry.is_some_and(|entry| entry.is_exact && !entry.is_delivered)
-        });
-        let stored = self.stored.get(&number).filter(|_| is_new);
-        let age = stored.map_or(0, |(_, wall)| i128::from(now.wall) - i128::from(*wall));
+        let Some(ttl) = rules.message_ttl else { return Ok(()) };
+        let age = self.age(local, number, now).unwrap_or(0);
         if age <= ttl.as_nanos() as i128 {
             return Ok(());
         }
         let what = format!("channel=c{channel} message={number} age={}ms", age / 1_000_000);
         broken(LIMIT_HOLDS, local, &what)
+    }
+
+    /// The ns since the publish of a message, or since the end of its own delay.
+    fn age(&self, local: LocalTopic, number: u64, now: Now) -> Option<i128> {
+        let ledger = self.topics.get(&local).filter(|ledger| !ledger.is_uncertain)?;
+        let entered_at = self.stored.get(&number)?.1.max(ledger.messages.get(&number)?.deliver_at);
+        Some(i128::from(now.wall) - i128::from(entered_at))
     }
 
     /// Q2: checks that no more messages wait in each channel than its policy allows.
@@ -172,7 +172,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Q4: checks that these messages have had all their deliveries, and that no consumer has them.
+    /// Q4: checks that these messages have expired or have had all their deliveries, and that no
+    /// consumer has them.
     pub(crate) fn are_dead(
         &self,
         local: LocalTopic,
@@ -189,9 +190,15 @@ impl Ledger {
                 EntryState::Finished => entry.is_exact,
                 EntryState::Waiting(_) => false,
             });
-            if had < max || letter.attempts < max || is_held {
+            let number = number(&letter.message.body).unwrap_or(0);
+            let is_due = match rules.message_ttl.filter(|_| letter.reason == DeadReason::Expired) {
+                Some(ttl) => {
+                    self.age(local, number, now).is_none_or(|it| it >= ttl.as_nanos() as i128)
+                }
+                None => had >= max && letter.attempts >= max,
+            };
+            if !is_due || is_held {
                 let DeadLetter { channel, attempts, .. } = letter;
-                let number = number(&letter.message.body).unwrap_or(0);
                 let what = format!(
                     "channel={channel} message={number} attempts={attempts} had={had} \
                      in-flight={is_held}"

@@ -1,11 +1,17 @@
 //! The rules W11 and W12, about cancellations and retries.
 
+use std::time::Duration;
+
 use super::WorkerLedger;
 use crate::oracle::Rule;
 use crate::outcome::Violation;
+use crate::world::nanos;
 
 pub(super) const STAYS_CANCELLED: Rule = Rule::new("W11", "stays-cancelled");
 const RETRIED_ONCE: Rule = Rule::new("W12", "retried-once");
+
+/// A node defers a ready job for less than this, for reasons of its own.
+const OWN_DELAY_MAX: Duration = Duration::from_secs(6);
 
 /// A job that a node has retried or cancelled.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +64,7 @@ impl WorkerLedger {
             return Ok(());
         };
         job.events.push(retried.at);
+        job.retried_id = Some(retried.id);
         if let Some(requeue) = job.histories.get_mut(&retried.id).and_then(|it| it.requeue.as_mut())
         {
             requeue.due = 0;
@@ -76,10 +83,31 @@ impl WorkerLedger {
         Ok(())
     }
 
+    /// W12: checks that no retried job waits for its earlier delay. `deferral` gives the node that
+    /// has deferred the message with some channel and id, and for how much longer.
+    pub(crate) fn retries_hold(
+        &self,
+        deferral: impl Fn(u32, u64) -> Option<(usize, u64)>,
+    ) -> Result<(), Violation> {
+        for (&(number, channel), job) in &self.jobs {
+            let Some(id) = job.retried_id else { continue };
+            let is_touched = job.is_touched_by(&self.faults) || self.shared_ids.contains(&id);
+            if !is_touched
+                && let Some((node, left)) = deferral(channel, id)
+                && left > nanos(OWN_DELAY_MAX)
+            {
+                let what =
+                    format!("channel=c{channel} message={number} left={}ms", left / 1_000_000);
+                return Err(RETRIED_ONCE.broken(node, what));
+            }
+        }
+        Ok(())
+    }
+
     /// Notes that a node has cancelled a job. It may still run until that is confirmed.
     pub(crate) fn cancelled(&mut self, cancelled: ChangedJob) {
         let job = self.jobs.entry((cancelled.number, cancelled.channel)).or_default();
-        job.has_ended = true;
+        job.end(cancelled.at);
         job.events.push(cancelled.at);
     }
 
@@ -87,6 +115,7 @@ impl WorkerLedger {
     pub(crate) fn confirmed(&mut self, cancelled: ChangedJob, now: u64) -> Result<(), Violation> {
         let ChangedJob { number, channel, id, node, at, .. } = cancelled;
         let published = self.messages[&number];
+        let is_replayed = self.count_replays(number, channel) > 0;
         let job = self.jobs.entry((number, channel)).or_default();
         // The other side of a partition may have its own primary for this job.
         if job.events.iter().chain([&now]).any(|at| self.faults.is_partitioned(*at)) {
@@ -106,7 +135,6 @@ impl WorkerLedger {
             && !is_duplicate
             && self.faults.has_stood_still(node, began_at)
             && !self.faults.is_in_outage();
-        let is_replayed = self.requests.may_replay(channel, published, published.sent_at);
         // A frozen gateway may pass on a delivery that had timed out before the cancellation.
         let is_sent_later = self.pulled.get(&(number, channel)).is_some_and(|sent| *sent > at);
         // A frozen primary that wakes up is on its own side of a partition for a moment. No request

@@ -27,8 +27,6 @@ pub(super) struct Faults {
     stops_in_turn: Vec<Range<u64>>,
     /// Those of `times` that belong to partitions.
     partitions: Vec<Range<u64>>,
-    /// When processes have ended, in whichever way.
-    ends: Vec<u64>,
     /// When processes were killed.
     crashes: Vec<u64>,
     /// When machines were lost with their disks.
@@ -56,24 +54,9 @@ impl Faults {
         self.partitions.iter().chain(&self.stops_in_turn).any(|partition| partition.contains(&at))
     }
 
-    /// Whether `at` and a part of `time` lie between the first of some stops in turn and the return
-    /// of all nodes.
-    pub(super) fn share_stops_in_turn(&self, at: u64, time: &Range<u64>) -> bool {
-        let overlaps = |stops: &Range<u64>| stops.start < time.end && time.start < stops.end;
-        self.stops_in_turn.iter().any(|stops| stops.contains(&at) && overlaps(stops))
-    }
-
     /// Whether the network is split at this time.
     pub(super) fn is_split(&self, at: u64) -> bool {
         self.partitions.iter().any(|partition| partition.contains(&at))
-    }
-
-    pub(super) fn add_end(&mut self, now: u64) {
-        self.ends.push(now);
-    }
-
-    pub(super) fn has_end_since(&self, at: u64) -> bool {
-        self.ends.last().is_some_and(|end| at <= *end)
     }
 
     pub(super) fn add_crash(&mut self, now: u64) {
@@ -151,15 +134,9 @@ impl Faults {
 
     /// The same for any time from `from` to `to`.
     pub(super) fn touch_any(&self, from: u64, to: u64) -> bool {
-        self.may_lose(from, to)
-            || self.stops_in_turn.iter().any(|stops| stops.start <= to && from < stops.end)
-    }
-
-    /// Whether the nodes may act for good as if nothing had happened at some time from `from` to
-    /// `to`. Stops in turn are no such time, because the nodes wait for the later ones.
-    pub(super) fn may_lose(&self, from: u64, to: u64) -> bool {
+        let mut times = self.times.iter().chain(&self.stops_in_turn);
         self.outage_since.is_some_and(|since| since <= to)
-            || self.times.iter().any(|fault| fault.start <= to && from < fault.end)
+            || times.any(|fault| fault.start <= to && from < fault.end)
     }
 }
 
@@ -172,10 +149,6 @@ impl WorkerLedger {
 
     pub(crate) const fn is_in_outage(&self) -> bool {
         self.faults.is_in_outage()
-    }
-
-    pub(crate) fn note_end(&mut self, now: u64) {
-        self.faults.add_end(now);
     }
 
     pub(crate) fn note_crash(&mut self, now: u64) {

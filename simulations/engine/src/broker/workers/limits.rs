@@ -1,8 +1,8 @@
-//! The rules W9 and W10, about the limits of channels.
+//! The rules W9 and W10, about the limits of channels, and what W4 lets these drop.
 
 use std::time::Duration;
 
-use grapevine_broker::{Dropped, Rules, Seen};
+use grapevine_broker::{Dropped, Overflow, Rules, Seen};
 
 use super::WorkerLedger;
 use crate::broker::process::Delivered;
@@ -99,16 +99,41 @@ impl WorkerLedger {
             && !has_shared_id
             && !self.pulled.contains_key(&(number, channel))
             && job.is_none_or(|job| job.returned_at.is_none() && !job.is_touched_by(&self.faults))
-            && !self.requests.may_replay(channel, *published, published.sent_at)
+            && self.count_replays(number, channel) == 0
     }
 
-    /// Adds the delayed publishes that may have lain ahead of a channel after a seek, each with
-    /// these `bytes`. They count as waiting until the channel has read them.
-    fn with_delayed(&self, size: Size, channel: u32, bytes: u64) -> Size {
-        let delayed = self.messages.values().filter(|it| it.delay > Duration::ZERO);
-        delayed
-            .filter(|it| self.requests.may_seek(channel, it.sent_at))
-            .fold(size, |size, _| size.with(bytes + KEYS_BYTES_MAX))
+    /// Notes that a node has counted dropped messages in a channel, or in a topic without channels.
+    pub(crate) fn counted_drops(&mut self, channel: Option<u32>, now: u64) {
+        self.drops.push((now, channel));
+    }
+
+    /// Whether a message may have been older than some `message_ttl` at this time.
+    pub(super) fn may_have_expired(&self, number: u64, at: u64) -> bool {
+        let published = self.messages[&number];
+        let age = (at + SKEW_NS_MAX).saturating_sub(published.sent_at);
+        // An operator may have made a dead letter of a delayed job, which comes back at once.
+        let mut jobs = (0..self.channels).filter_map(|channel| self.jobs.get(&(number, channel)));
+        let is_returned = jobs.any(|job| job.returned_at.is_some());
+        let delay = if is_returned { Duration::ZERO } else { published.delay };
+        let mut ttls = self.policies.iter().filter_map(|rules| rules.message_ttl);
+        ttls.any(|ttl| age > nanos(delay + ttl))
+    }
+
+    /// Whether a policy may have dropped a job before `until`. Its record must have expired, or its
+    /// queue must have been over its limit, which W10 checks.
+    pub(super) fn may_be_dropped_by_policy(&self, number: u64, channel: u32, until: u64) -> bool {
+        // These become dead letters. Only a fault can make the nodes forget a failure.
+        let is_spared = self.jobs.get(&(number, channel)).is_some_and(|job| {
+            job.returned_at.is_some() || job.requeues.iter().any(|(at, _)| !self.faults.touch(*at))
+        });
+        let overflows = self.policies.iter().any(|it| it.overflow == Some(Overflow::DropOldest));
+        let sent_at = self.messages[&number].sent_at;
+        let is_meant = |(at, of): &(u64, Option<u32>)| {
+            of.is_none_or(|of| of == channel)
+                && (sent_at..until).contains(at)
+                && (overflows || self.may_have_expired(number, *at))
+        };
+        !is_spared && self.drops.iter().rev().any(is_meant)
     }
 
     /// W9: checks the age of a message that `node` hands to a connection.
@@ -120,15 +145,15 @@ impl WorkerLedger {
         now: u64,
     ) -> Result<(), Violation> {
         let number = message.number;
-        let is_new = self.is_new((number, message.id), channel);
         self.pulled.insert((number, channel), now);
         self.pulled_ids.insert(number, message.id);
+        self.jobs.entry((number, channel)).and_modify(|job| job.retried_id = None);
         let ttls = Option::<Vec<_>>::from_iter(self.policies.iter().map(|rules| rules.message_ttl));
-        let Some(ttl) = ttls.and_then(|all| all.into_iter().max()).filter(|_| is_new) else {
-            return Ok(());
-        };
-        let age = now.saturating_sub(self.messages[&number].last_stored_at);
-        if age <= nanos(ttl) + SKEW_NS_MAX {
+        let Some(ttl) = ttls.and_then(|all| all.into_iter().max()) else { return Ok(()) };
+        let published = self.messages[&number];
+        let age =
+            now.saturating_sub(published.last_stored_at.saturating_add(nanos(published.delay)));
+        if age <= nanos(ttl) + SKEW_NS_MAX || self.count_replays(number, channel) > 0 {
             return Ok(());
         }
         let what = format!("channel=c{channel} message={number} age={}ms", age / 1_000_000);
@@ -141,10 +166,7 @@ impl WorkerLedger {
         publish: Publishing,
         channels: &[QueueSample],
     ) -> Result<(), Violation> {
-        let is_full = |it: &QueueSample| {
-            let size = self.with_delayed(it.most, it.channel, publish.bytes);
-            size.with(publish.bytes).exceeds(&self.policies[0])
-        };
+        let is_full = |it: &QueueSample| it.most.with(publish.bytes).exceeds(&self.policies[0]);
         if channels.iter().any(is_full) {
             return Ok(());
         }
@@ -174,7 +196,6 @@ impl WorkerLedger {
         let has_dropped = after.dropped.overflow > before.dropped.overflow;
         let has_expired = after.dropped.expired > before.dropped.expired;
         let size = if has_expired { before.most } else { after.most };
-        let size = self.with_delayed(size, after.channel, publish.bytes);
         let is_full = size.with(publish.bytes + KEYS_BYTES_MAX).exceeds(rules);
         if has_dropped && !is_full {
             return broken(ONLY_WHEN_FULL, size);

@@ -75,11 +75,11 @@ impl Requests {
     }
 
     /// Whether a request may have taken a job from its worker after `since`.
-    pub(super) fn may_interrupt(&self, channel: u32, since: u64) -> bool {
+    pub(super) fn may_interrupt(&self, channel: u32, since: u64, is_in_order: bool) -> bool {
         self.of(channel).any(|made| match made.effect {
-            Effect::Drop => since < made.at + nanos(DROP_TIME),
-            Effect::Replay { .. } => since < made.at + nanos(REPLAY_TIME),
-            Effect::Pause { .. } => false,
+            Effect::Replay { .. } if is_in_order => since < made.at + nanos(REPLAY_TIME),
+            Effect::Drop | Effect::Replay { drops: true, .. } => since < made.at + nanos(DROP_TIME),
+            Effect::Pause { .. } | Effect::Replay { .. } => false,
         })
     }
 
@@ -88,11 +88,6 @@ impl Requests {
         let on_its_way = at..at + SKEW_NS_MAX;
         self.of(channel)
             .any(|it| matches!(it.effect, Effect::Replay { .. }) && on_its_way.contains(&it.at))
-    }
-
-    /// Whether any channel has had a replay.
-    pub(super) fn has_replay(&self) -> bool {
-        self.0.iter().any(|it| matches!(it.effect, Effect::Replay { .. }))
     }
 
     /// Whether a channel may have been paused after `since`.
@@ -109,23 +104,23 @@ impl Requests {
         self.of(channel).filter(is_seek).any(|made| since < made.at + made.time_to_spread())
     }
 
-    /// Whether a replay may have begun a job anew after `since`.
+    /// Whether a replay that includes a job may have been applied after `since`.
     pub(super) fn may_replay(&self, channel: u32, job: Published, since: u64) -> bool {
-        self.count_replays(channel, job, since) > 0
+        self.replays(channel, job).any(|applied_by| since < applied_by)
     }
 
-    /// The number of such replays.
-    pub(super) fn count_replays(&self, channel: u32, job: Published, since: u64) -> usize {
-        let replays = self.of(channel).filter(|made| match made.effect {
+    /// For each replay that includes a job, the time by which it has reached all chapters.
+    pub(super) fn replays(&self, channel: u32, job: Published) -> impl Iterator<Item = u64> {
+        let is_included = move |made: &&Made| match made.effect {
+            // A new primary may apply a replay before it has all records. It then replays the rest
+            // as they arrive, however old they are.
             Effect::Replay { from, .. } => {
-                // A new primary may apply a replay before it has all records. It then replays the
-                // rest as they arrive, however old they are.
-                let is_covered = from < job.last_stored_at.saturating_add(SKEW_NS_MAX)
-                    || job.reached_primary_at.is_some_and(|at| made.at <= at);
-                is_covered && since < made.at + made.time_to_spread()
+                from < job.last_stored_at.saturating_add(SKEW_NS_MAX)
+                    || job.reached_primary_at.is_some_and(|at| made.at <= at)
             }
             Effect::Drop | Effect::Pause { .. } => false,
-        });
-        replays.count()
+        };
+        let ends = self.of(channel).filter(is_included).map(|it| it.at + it.time_to_spread());
+        ends.filter(move |applied_by| job.sent_at < *applied_by)
     }
 }

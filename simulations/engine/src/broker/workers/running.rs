@@ -58,10 +58,11 @@ impl RunningJob {
 impl WorkerLedger {
     /// Forgets the jobs that their workers may have lost by now.
     fn forget_lost_jobs(&mut self, now: u64) {
+        let is_in_order = self.may_be_in_order();
         self.running.retain(|job| {
             job.is_in_time(now)
                 && !self.faults.touch_any(job.began_at, now)
-                && !self.requests.may_interrupt(job.channel, job.began_at)
+                && !self.requests.may_interrupt(job.channel, job.began_at, is_in_order)
                 && !self.shared_ids.contains(&job.message.id)
         });
     }
@@ -71,7 +72,7 @@ impl WorkerLedger {
         let is_shared = self.is_shared(job.message);
         self.forget_lost_jobs(job.began_at);
         let RunningJob { channel, message: Delivered { id, number, .. }, .. } = job;
-        let mut others =
+        let others =
             Vec::from_iter(self.running.iter().copied().filter(|it| it.channel == channel));
         self.running.push(job);
         let broken = |rule: Rule, what: String| {
@@ -79,8 +80,7 @@ impl WorkerLedger {
         };
 
         // A replay delivers each copy of a job.
-        let published = self.messages[&number];
-        let is_replayed = self.requests.may_replay(channel, published, published.sent_at);
+        let is_replayed = self.count_replays(number, channel) > 0;
         let is_touched = |job: &Job| job.is_touched_by(&self.faults);
         let may_have_copy =
             is_replayed || is_shared || self.jobs.get(&(number, channel)).is_some_and(is_touched);
@@ -93,12 +93,6 @@ impl WorkerLedger {
         if rules.scope == Some(Scope::Node) {
             return Ok(());
         }
-        // Without retention, a replay ends when its messages move, even if one of them runs.
-        let is_only_replayed = |it: &RunningJob| {
-            let job = self.jobs.get(&(it.message.number, channel));
-            rules.retention.is_none() && job.is_some_and(|job| job.has_ended)
-        };
-        others.retain(|it| !is_only_replayed(it));
         if let Some(other) =
             others.iter().find(|it| rules.in_order == Some(true) && it.key == job.key)
         {
@@ -164,9 +158,9 @@ impl WorkerLedger {
             |rules: &Rules| rules.in_order.is_some() || rules.max_in_flight.is_some();
         if self.faults.touch_any(since, now)
             || self.policies.iter().any(relates_jobs)
-            || self.may_expire(&Job::default())
+            || self.policies.iter().any(Rules::drops)
             || self.requests.may_pause(channel, since)
-            || self.requests.may_interrupt(channel, since)
+            || self.requests.may_interrupt(channel, since, false)
         {
             return Ok(());
         }

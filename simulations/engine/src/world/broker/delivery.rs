@@ -466,6 +466,8 @@ impl World<'_> {
                 b.replica_ledger.finished(index, number, channel);
                 if b.has_lease(subscription, id) {
                     b.replays.finished_lease(number, subscription.topic, channel);
+                } else if b.rules.in_order.is_none() {
+                    b.replays.spare(number, subscription.topic, channel);
                 }
                 b.note_finish_for_replays(subscription, number, self.now);
                 b.observer.finished(number, channel, self.now);

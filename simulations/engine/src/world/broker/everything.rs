@@ -112,7 +112,7 @@ impl World<'_> {
         answers
     }
 
-    /// Checks W8 for the workers that have had no job for a while.
+    /// Checks W8 for the workers that have had no job for a while, and W12 for the retried jobs.
     pub(super) fn check_idle_workers(&self, b: &Brokers) -> Result {
         // A message may be only on the disk of a node that is away.
         let has_been_up = |index: usize| {
@@ -125,6 +125,7 @@ impl World<'_> {
         else {
             return Ok(());
         };
+        workers.retries_hold(|channel, id| self.deferral(b, channel, id))?;
         for (key, session) in b.gateways.sessions() {
             if session.idle_time(self.broker_now(key.gateway).mono) > READY_WAIT_MAX {
                 let channel = b.clients.consumers[key.consumer as usize].channel;

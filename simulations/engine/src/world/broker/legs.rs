@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use grapevine_broker::{Pulled, Topology, WorkerState};
 use grapevine_gateway::{Step, leg_creates_channel};
+use grapevine_protocol::Moment;
 use grapevine_protocol::frame::Notification;
 
 use super::{BrokerEvent, Result};
@@ -222,6 +223,9 @@ impl World<'_> {
         };
         let now = self.broker_now(gateway).mono;
         let mut steps = Vec::new();
+        let resumed_at = self.nodes[key.gateway].resumed_at;
+        let woke_at = (resumed_at > b.hosts[key.gateway].up_since)
+            .then(|| Moment(now.as_nanos().saturating_sub(self.now - resumed_at)));
         for &frame in &frames {
             match frame {
                 Frame::Message(message) if is_returning => {
@@ -237,6 +241,9 @@ impl World<'_> {
             }
             // A later session of the consumer does not know this leg, and ignores its frames.
             if let Some(session) = b.gateways.session(key) {
+                if let Some(at) = woke_at {
+                    session.note_stall(at);
+                }
                 session.receive(number, frame, now, &mut steps);
             }
         }

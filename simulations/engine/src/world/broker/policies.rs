@@ -16,6 +16,9 @@ impl World<'_> {
             for (channel, count) in process.count_dropped(topic) {
                 b.counters.dropped += count;
                 b.observer.dropped(topic, channel, count);
+                if let Some(workers) = &mut b.workers {
+                    workers.counted_drops(channel, self.now);
+                }
             }
             return Ok(());
         }
@@ -42,6 +45,7 @@ impl World<'_> {
     /// Checks the queues of a topic once a second, and stores its dead letters.
     pub(super) fn check_policies(&self, b: &mut Brokers, index: usize, topic: u32) -> Result {
         let has_dead_letters = b.rules.max_attempts.is_some()
+            || b.rules.message_ttl.is_some()
             || b.workers.is_some()
             || b.named.as_ref().is_some_and(|named| named.policies().has_dead_letters());
         if b.rules == Rules::default() && !has_dead_letters {

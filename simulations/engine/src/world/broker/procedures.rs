@@ -157,7 +157,7 @@ impl World<'_> {
             self.operated().plan.everything.as_ref().map(crate::plan::Everything::job_max);
         let time_max = STEP_MAX + job_max.unwrap_or_default();
         let time = self.now.saturating_sub(since);
-        if time < nanos(time_max) || time < nanos(time_max + self.wait_for_replays(step)?) {
+        if time < nanos(time_max) {
             return Ok(());
         }
         let mut what = format!("step={step:?}");
@@ -176,22 +176,6 @@ impl World<'_> {
             }
             Err(violation("R13", "procedure-ends", step.node().unwrap_or(0), what))
         })
-    }
-
-    /// The time for which a drain may wait for replayed jobs, once no other node needs this one.
-    fn wait_for_replays(&mut self, step: Step) -> Result<Duration> {
-        let Step::Drain(index) = step else { return Ok(Duration::ZERO) };
-        let mut wait = Duration::ZERO;
-        self.with_brokers(|world, b| {
-            let needs = world.on_machine(b, index, |machine| Executor::new(machine).needs());
-            if let Some(workers) = &b.workers
-                && needs.is_some_and(|needs| needs.is_empty())
-            {
-                wait = workers.backoff_of_local_replays();
-            }
-            Ok(())
-        })?;
-        Ok(wait)
     }
 
     /// The machine is lost with its disk. The next process at this place is a new node.

@@ -161,8 +161,8 @@ impl World<'_> {
 
         self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
+            executor.renew_lease();
             if has_homes {
-                executor.renew_lease();
                 executor.review_homes();
             }
             machine.executor_state().stalls(machine.now().mono);

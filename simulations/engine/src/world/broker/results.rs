@@ -51,15 +51,15 @@ impl World<'_> {
     /// Notes what a process that ends has dropped, and what it still has.
     pub(super) fn observe_end(&self, b: &mut Brokers, index: usize, process: &mut Process) {
         b.observer.process_ended(self.now);
-        if let Some(workers) = &mut b.workers {
-            workers.note_end(self.now);
-        }
         if b.named.is_none() {
             return;
         }
         for topic in 0..b.topics {
             for (channel, count) in process.count_dropped(topic) {
                 b.observer.dropped(topic, channel, count);
+                if let Some(workers) = &mut b.workers {
+                    workers.counted_drops(channel, self.now);
+                }
             }
         }
         for (place, numbers) in process.unfinished(self.broker_now(index)) {

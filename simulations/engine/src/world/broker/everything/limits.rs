@@ -34,16 +34,28 @@ impl World<'_> {
         samples
     }
 
-    /// The id of a message that some node has deferred in this channel.
-    pub(super) fn deferred_id(&self, b: &Brokers, channel: u32, message: u64) -> Option<u64> {
+    /// The messages that the nodes have deferred in this channel, each with its node.
+    fn deferred(&self, b: &Brokers, channel: u32) -> impl Iterator<Item = (usize, Seen)> {
         let limits = PeekLimits { messages_max: usize::MAX, body_bytes_max: usize::MAX };
         let name = names::channel(channel);
-        b.hosts.iter().enumerate().find_map(|(node, host)| {
+        let of_nodes = b.hosts.iter().enumerate().filter_map(move |(node, host)| {
             let mut core = host.process.as_ref()?.topic(0)?.lock();
             let deferred = core.peek(&name, MessageState::Deferred, limits, self.broker_now(node));
-            let is_meant = |seen: &&Seen| number(&seen.body) == Some(message);
-            Some(deferred.ok()??.iter().find(is_meant)?.id)
-        })
+            Some(deferred.ok()??.into_iter().map(move |seen| (node, seen)))
+        });
+        of_nodes.flatten()
+    }
+
+    /// The id of a message that some node has deferred in this channel.
+    pub(super) fn deferred_id(&self, b: &Brokers, channel: u32, message: u64) -> Option<u64> {
+        let found = self.deferred(b, channel).find(|(_, it)| number(&it.body) == Some(message));
+        found.map(|(_, seen)| seen.id)
+    }
+
+    /// The node that has deferred the message with this id, and the ns until it is due.
+    pub(super) fn deferral(&self, b: &Brokers, channel: u32, id: u64) -> Option<(usize, u64)> {
+        let (node, seen) = self.deferred(b, channel).find(|(_, seen)| seen.id == id)?;
+        Some((node, u64::try_from(seen.due - self.broker_now(node).wall).ok()?))
     }
 
     /// Checks what a publish of so many `bytes` has done to the queues that were sampled `before`.

@@ -169,7 +169,7 @@ impl World<'_> {
         let text = PolicyText::new(everything.later_policies().to_owned(), "operator");
         if let Some((policies, workers)) = b.later_policies().zip(b.workers.as_mut()) {
             let rules = policies.rules(&names::topic(at.topic), Some(&names::channel(0)));
-            workers.policy_set(rules, self.now);
+            workers.policy_set(rules);
         }
         self.record_broker(at.node, "set-policy", 0);
         self.on_machine(b, at.node, |it| Executor::new(it).set_policies(text));
