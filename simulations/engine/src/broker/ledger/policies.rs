@@ -180,6 +180,7 @@ impl Ledger {
         dead_letters: &[DeadLetter],
         rules: &Rules,
         now: Now,
+        has_jumps: bool,
     ) -> Result {
         let max = rules.max_attempts.unwrap_or(u16::MAX);
         for letter in dead_letters {
@@ -192,6 +193,8 @@ impl Ledger {
             });
             let number = number(&letter.message.body).unwrap_or(0);
             let is_due = match rules.message_ttl.filter(|_| letter.reason == DeadReason::Expired) {
+                // The clock may have gone back since the message has expired.
+                Some(_) if has_jumps => true,
                 Some(ttl) => {
                     self.age(local, number, now).is_none_or(|it| it >= ttl.as_nanos() as i128)
                 }

@@ -79,7 +79,7 @@ impl World<'_> {
                 }
             }
             if b.named.is_none() {
-                b.ledger.are_dead(local, &next, &b.rules, now)?;
+                b.ledger.are_dead(local, &next, &b.rules, now, b.hosts[index].has_jumps)?;
             }
         }
         Ok(())
