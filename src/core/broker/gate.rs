@@ -65,6 +65,11 @@ impl Lease {
         Some(self.stalled_at.load(Ordering::Acquire)).filter(|at| *at > 0).map(Moment)
     }
 
+    /// Whether the node has asked the others since its last absence.
+    pub fn is_up_to_date(&self, now: Moment) -> bool {
+        self.is_current(now) && self.has_asked()
+    }
+
     /// A process without replicas or homes renews no lease, and need not notice its stalls.
     fn is_current(&self, now: Moment) -> bool {
         let renewed_at = self.renewed_at.load(Ordering::Acquire);
@@ -144,7 +149,7 @@ impl Gate {
     pub(crate) fn may_drop_replicated(&self, now: Moment) -> bool {
         mutant!(DropsWhileOutOfTouch, return true);
         let (Self::Open(lease) | Self::Home { lease, .. }) = self else { return false };
-        lease.is_current(now) && lease.has_asked() && !lease.is_out_of_touch.load(Ordering::Acquire)
+        lease.is_up_to_date(now) && !lease.is_out_of_touch.load(Ordering::Acquire)
     }
 }
 

@@ -114,6 +114,8 @@ impl<H: Host> Executor<'_, H> {
         let now = self.host().now().mono;
         let mut replicator = self.host().replicator();
         let confirmed = match request.deadline {
+            // Another node may have run the jobs while this one stood still.
+            Some(_) if !self.state().homes().lease().is_up_to_date(now) => Confirmed::NotYet,
             Some(_) => replicator.confirm(now, &mut request.confirmation),
             None => Confirmed::Stored,
         };
