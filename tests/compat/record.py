@@ -16,6 +16,8 @@ from support import (
     LOGGED_TOPICS,
     ORDERED_BODIES,
     PAIR_FLAGS,
+    REPLAY_COUNT,
+    REPLAY_DONE,
     count_dead_letters,
     finish,
     logged_body,
@@ -35,6 +37,11 @@ max_attempts = 2
 [[policy]]
 topic = "kept"
 retention = "1000h"
+"""
+REPLAY_POLICY = """
+[[policy]]
+topic = "retained"
+retention = "87600h"
 """
 ORDERED_POLICY = """
 [[policy]]
@@ -234,10 +241,27 @@ def record_shared_log(folder: Path) -> None:
         pack(folder / "shared-log.tar.gz", data=node)
 
 
+def record_replay(folder: Path) -> None:
+    with running_node() as node:
+        set_policy(node, REPLAY_POLICY)
+        topic = "retained"
+        node.create(topic, "c")
+        publish(node, topic, range(REPLAY_COUNT))
+        consume(node, topic, "c", REPLAY_COUNT)
+        node.must("/channel/seek", topic=topic, channel="c", to="oldest")
+        taken = node.must("/message/take", topic=topic, channel="c", count=REPLAY_DONE, wait="5s").json()
+        assert [int(message["body"]) for message in taken["messages"]] == list(range(REPLAY_DONE))
+        finish(node, [message["receipt"] for message in taken["messages"]])
+        wait_for_checkpoints()
+        node.kill()
+        pack(folder / "replay.tar.gz", data=node)
+
+
 RECORDINGS = {
     "node": record_node,
     "pair": record_pair,
     "ordered": record_ordered,
+    "replay": record_replay,
     "shared-log": record_shared_log,
 }
 

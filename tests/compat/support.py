@@ -20,6 +20,9 @@ PAIR_FLAGS = (
 KEYS, COUNT, FINISHED = 10, 500, 100
 ORDERED_BODIES = "\n".join(json.dumps({"k": n % KEYS, "n": n}) for n in range(COUNT))
 
+# The channel `c` has finished REPLAY_COUNT messages, and the first REPLAY_DONE of them once more in a replay.
+REPLAY_COUNT, REPLAY_DONE = 100, 30
+
 # Each of these topics has a channel `c`. Its message 0 is finished, and the others are only in the shared log.
 LOGGED_TOPICS = ("mail", "bills", "images")
 LOGGED_NUMBERS = range(1, 41)

@@ -16,6 +16,8 @@ from support import (
     LOGGED_TOPICS,
     ORDERED_BODIES,
     PAIR_FLAGS,
+    REPLAY_COUNT,
+    REPLAY_DONE,
     builds_with,
     count_dead_letters,
     finish,
@@ -130,6 +132,18 @@ def test_killed_node_with_order_and_ids(build, tmp_path):
 
     for key in range(KEYS):
         assert [n for n in delivered if n % KEYS == key] == list(range(FINISHED + key, COUNT, KEYS))
+
+
+@pytest.mark.parametrize("build", builds_with("replay.tar.gz"))
+def test_replay_goes_on(build, tmp_path):
+    unpack(HERE / build / "replay.tar.gz", tmp_path)
+    with running_node(data_path=tmp_path / "data") as node:
+        topic = "retained"
+        with consumer(node, topic, "c", 2500) as conn:
+            left = [int(conn.read_message(timeout=30).body) for _ in range(REPLAY_COUNT - REPLAY_DONE)]
+            assert left == list(range(REPLAY_DONE, REPLAY_COUNT))
+            node.must("/pub", "new", topic=topic)
+            assert conn.read_message(timeout=30).body == b"new"
 
 
 @pytest.mark.parametrize("build", builds_with("shared-log.tar.gz"))

@@ -13,7 +13,7 @@ from contextlib import ExitStack
 
 import pytest
 from harness import LOOPBACK, wait_until
-from support import HERE, builds_with, finish, free_address, running_node
+from support import HERE, builds_with, finish, free_address, running_node, set_policy
 from test_data import unpack
 
 # The second topic has a home.
@@ -34,17 +34,18 @@ def count(nodes, topic, *fields):
     return sum(channel[field] for part in parts for channel in part["channels"] for field in fields)
 
 
-def finish_ready_jobs(node, topic):
-    """Finishes twelve jobs. Returns how many of each kind came with each attempt."""
+def finish_ready_jobs(node, topic, total=EACH, meanwhile=lambda: None):
+    """Finishes so many jobs. Returns how many of each kind came with each attempt."""
     attempts = {}
 
     def has_all():
+        meanwhile()
         messages = node.must("/message/take", topic=topic, channel="c", count=100, wait="1s").json()["messages"]
         attempts.update({json.loads(message["body"])["name"]: message["attempts"] for message in messages})
         finish(node, [message["receipt"] for message in messages])
-        return len(attempts) >= EACH
+        return len(attempts) >= total
 
-    wait_until(has_all, 60, what=f"{EACH} jobs of {topic}")
+    wait_until(has_all, 60, what=f"{total} jobs of {topic}")
     return Counter((name.split("-")[0], attempt) for name, attempt in attempts.items())
 
 
@@ -60,18 +61,31 @@ def test_each_job_keeps_its_state(build, end, tmp_path):
             for place, address in enumerate(addresses)
         ]
         wait_until(lambda: all(node.get("/health/ready").status == 200 for node in nodes), 60, what="all are ready")
+        # All jobs are older than their `message_ttl` by now. One operator removes it in time, and one does not.
+        if end == "stopped":
+            remove_ttl(nodes)
         for topic in TOPICS:
-            check_jobs(nodes, topic)
+            wait_until(lambda t=topic: count(nodes, t, "deferred_count") == 2 * EACH, 60, what="the jobs that wait")
+            (check_jobs if end == "stopped" else check_expired_jobs)(nodes, topic)
+            wait_until(lambda t=topic: count(nodes, t, "depth", "in_flight_count") == 0, 30, what="no other is ready")
+            assert count(nodes, topic, "deferred_count") == EACH
+
+
+def remove_ttl(nodes):
+    set_policy(nodes[0], nodes[0].get("/config/policy").body.decode().replace('message_ttl = "10m"', ""))
+    wait_until(lambda: all(b"message_ttl" not in node.get("/config/policy").body for node in nodes), 30, what="all")
+
+
+def check_expired_jobs(nodes, topic):
+    """None is lost: the failed and the returned jobs become dead letters."""
+    command(nodes, "retry", "-yes", f"{topic}/c")
+    came = finish_ready_jobs(nodes[0], topic, 3 * EACH, lambda: command(nodes, "dead", "return", "-yes", f"{topic}/c"))
+    assert came == {("returned", 1): EACH, ("failed", 1): EACH, ("dead", 1): EACH}
 
 
 def check_jobs(nodes, topic):
-    wait_until(lambda: count(nodes, topic, "deferred_count") == 2 * EACH, 60, what="the delayed and the failed jobs")
-    # These are older than the topic's `message_ttl`, which spares them.
     assert finish_ready_jobs(nodes[0], topic) == {("returned", 1): EACH}
     command(nodes, "retry", "-yes", f"{topic}/c")
     assert finish_ready_jobs(nodes[0], topic) == {("failed", 3): EACH}
     command(nodes, "dead", "return", "-yes", f"{topic}/c")
     assert finish_ready_jobs(nodes[0], topic) == {("dead", 1): EACH}
-
-    wait_until(lambda: count(nodes, topic, "depth", "in_flight_count") == 0, 30, what="no other job is ready")
-    assert count(nodes, topic, "deferred_count") == EACH
