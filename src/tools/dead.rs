@@ -25,7 +25,8 @@ drop deletes them.
 make turns one waiting, deferred or in-flight message into a dead letter, so that the channel
 no longer delivers it. To remove a job for good, use `grapevine cancel`.";
 
-const UNKNOWN_REASON: &str = "Note: -reason takes max_attempts, expired, rejected or given_up, and not a worker's own text.\n";
+const UNKNOWN_REASON: &str = "Note: -reason takes max_attempts, expired, rejected or given_up, \
+                              and not a worker's own text.\n";
 
 #[derive(Clone, Debug, Parser)]
 #[command(after_help = VERBS_HELP)]

@@ -44,7 +44,7 @@ use grapevine_storage::{Disk, LogId, Position};
 
 pub(crate) use self::attach::RestoredLog;
 use self::dead_letters::UnreadLetter;
-pub(crate) use self::delivery::PullSource;
+pub(crate) use self::delivery::{Handling, PullSource};
 use self::isolation::disconnect_of;
 pub(crate) use self::logs::Ends;
 use crate::clock::{Due, Now, Stamp};

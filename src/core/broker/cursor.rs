@@ -221,7 +221,7 @@ impl ChannelCursor {
         self.will_deliver(record) || self.will_replay(record.position.seq)
     }
 
-    /// As [`will_deliver`](Self::will_deliver) for the record at `position`, which `is_deferred` or not.
+    /// As [`will_deliver`](Self::will_deliver) for a record that `is_deferred` or not.
     pub(crate) fn is_waiting(&self, position: Position, is_deferred: bool) -> bool {
         // A deferred publish is pending from its release on, unless the channel has yet to find it.
         self.will_read(position.seq) && (!is_deferred || self.lacks_deferred_at(position))

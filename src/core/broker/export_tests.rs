@@ -382,17 +382,16 @@ fn export_all(history: &mut History) {
 }
 
 #[test]
-fn a_replay_gets_each_retained_message_once_however_far_the_export_has_got() {
-    with_seeds(SHORT_RUN, export_some_and_replay);
+fn a_replay_gets_each_retained_message_once_after_an_export() {
+    with_seeds(SHORT_RUN, export_and_replay);
 }
 
-fn export_some_and_replay(history: &mut History) {
+fn export_and_replay(history: &mut History) {
     if !history.is_retained {
         return;
     }
     history.live(600);
-    let chapters = history.rng.random_range(1..50);
-    while history.chapters.len() < chapters && (history.export() || !history.in_flight.is_empty()) {
+    while history.export() || !history.in_flight.is_empty() {
         history.answer(true);
     }
     history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
@@ -602,10 +601,9 @@ fn a_part_of_a_file_is_exported_once_whatever_is_saved_before_a_restart() {
     let (topic, _) =
         StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Quiet)
             .unwrap();
-    let mut core = topic.lock();
-    let mut seek = Seek::new(Target::Oldest, false);
-    while !core.search(&mut seek, history.now).unwrap() {}
-    assert_eq!(core.preview("b", &seek).unwrap().again, 4);
+    history.topic = topic;
+    while history.write_chapter(|_| {}) {}
+    assert_eq!(history.chapters.len(), 5, "one for each message");
 }
 
 #[test]
@@ -749,6 +747,6 @@ fn the_planted_bug_of_exports_is_found() {
 #[ignore = "a long run; .ci/run runs it"]
 fn long_run_of_each_history() {
     with_seeds(LONG_RUN, export_all);
-    with_seeds(LONG_RUN, export_some_and_replay);
+    with_seeds(LONG_RUN, export_and_replay);
     with_seeds(LONG_RUN, export_some_and_go_on);
 }

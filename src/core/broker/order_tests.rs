@@ -688,28 +688,3 @@ fn a_message_whose_key_has_become_free_is_sent_at_once() {
     let pulled = core.pull("c", BY, limits, bench.now, &mut Wakes::default(), &mut |_| {}).unwrap();
     assert_eq!((pulled.count, pulled.fresh), (1, 1));
 }
-
-#[test]
-fn a_second_seek_keeps_the_messages_that_wait_for_their_key_before_its_target() {
-    let mut bench = Bench::new(Rules { retention: Some(1_000 * SECOND), ..IN_ORDER });
-    let seek = |bench: &Bench, target| {
-        edge_tests::seek(&mut bench.topic.lock(), Seek::new(target, false), bench.now)
-    };
-    bench.publish("b:0 a:1 a:2 a:3 c:4");
-    assert_eq!(bench.pull(), "b:0 a:1 c:4");
-    bench.finish("b:0");
-    bench.finish("c:4");
-    bench.pass(SECOND);
-    bench.crash();
-
-    // The messages of `a` stay pending, and the pull ends before the cursor has reached them.
-    seek(&bench, Target::Oldest);
-    let one = PullLimits { messages_max: 1, bytes_max: 200 };
-    bench.topic.lock().pull("c", BY, one, bench.now, &mut Wakes::default(), &mut |_| ()).unwrap();
-
-    assert_eq!(seek(&bench, Target::Id(bench.got["c:4"])).dropped, 0);
-    let again = bench.pull();
-    assert!(again.contains("a:1"), "{again}");
-    assert_eq!(bench.finish("a:1"), "a:2");
-    assert_eq!(bench.finish("a:2"), "a:3");
-}

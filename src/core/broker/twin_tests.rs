@@ -23,6 +23,7 @@ mod damage;
 mod jobs;
 mod late_channels;
 mod node;
+mod replays;
 
 const SHORT_RUN: u64 = 25;
 const LONG_RUN: u64 = 250;
@@ -39,7 +40,7 @@ enum Kind {
     Compaction,
     /// Restarts, a limit, and a time to live.
     Limits,
-    /// Retention and replays.
+    /// Retention and replays. Only chapters are replayed, so the plain twin has one long chapter.
     Replays,
 }
 
@@ -62,6 +63,7 @@ enum Step {
     EndChapters,
     Forget,
     Round { is_thorough: bool },
+    Nothing,
 }
 
 fn step(kind: Kind, rng: &mut SmallRng) -> Step {
@@ -189,6 +191,7 @@ impl Twin {
                 node.forget(now);
             }
             Step::Round { is_thorough } => node.round(is_thorough, now),
+            Step::Nothing => {}
         }
         Vec::new()
     }
@@ -272,10 +275,13 @@ impl Twin {
 /// Runs a history. Returns the first difference.
 fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
     let twin = |has_replicas| Twin::new(Node::new(has_replicas, &policies(kind)), NOW);
-    let mut plain = twin(false);
+    let mut plain = twin(kind == Kind::Replays);
     let mut replicated = twin(true);
     for &step in steps {
-        let [a, b] = [&mut plain, &mut replicated].map(|twin| {
+        let is_for_chapters =
+            kind == Kind::Replays && matches!(step, Step::EndChapters | Step::Forget);
+        let plain_step = if is_for_chapters { Step::Nothing } else { step };
+        let [a, b] = [(&mut plain, plain_step), (&mut replicated, step)].map(|(twin, step)| {
             let mut got = twin.take(step);
             if kind == Kind::Compaction {
                 got.sort_unstable();
@@ -301,10 +307,10 @@ fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
     }
     let is_there = |name: &&str| plain.node.lock().has_channel(name);
     let mut successor = Twin::new(replicated.node.successor(replicated.now), replicated.now);
-    // A replay ends with a failover. Backlog goes to a channel that was deleted during the pause.
+    // Backlog goes to a channel that was deleted during the pause.
     let has_more = successor.node.lock().channel_names().any(|name| !is_there(&&**name));
     let [a, b, c] = [&mut plain, &mut replicated, &mut successor].map(|twin| twin.drain(&channels));
-    let is_same = a == b && (a == c || kind == Kind::Replays || has_more);
+    let is_same = a == b && (a == c || has_more);
     (!is_same).then(|| {
         format!("left without replicas {a:?}\nwith replicas {b:?}\nat the successor {c:?}")
     })

@@ -318,7 +318,7 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Undoes [`forget`](Self::forget) for a chapter whose messages are retained or unfinished again.
+    /// Undoes [`forget`](Self::forget) for a chapter that has retained or unfinished messages.
     pub(crate) fn replicate_forgotten(self, chapter: &Chapter) -> io::Result<()> {
         let Some(Place::Forgotten(topic)) = self.places().get(chapter) else { return Ok(()) };
         let known = topic.stored().lock().state_of_forgotten(chapter.name());

@@ -60,15 +60,9 @@ impl<H: Host> Executor<'_, H> {
             Output::Remove(chapter) => self.remove(&chapter),
             Output::Forget(chapter) => self.forget(&chapter),
             Output::StartDelivery { chapter, channels, began_as_backlog, prior_attempts } => {
-                self.start_delivery(
-                    &chapter,
-                    KnownChapter {
-                        channels,
-                        began_as_backlog,
-                        prior_attempts,
-                        ..KnownChapter::default()
-                    },
-                );
+                let rest = KnownChapter::default();
+                let known = KnownChapter { channels, began_as_backlog, prior_attempts, ..rest };
+                self.start_delivery(&chapter, known);
             }
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),
             Output::Resume(chapter) => self.set_suspended(&chapter, false),

@@ -419,6 +419,10 @@ mutants! {
         "a node that is cut off drops its copies of jobs that wait for their retry elsewhere",
     W18 ForgottenNodeDelivers Everything
         "a node that an operator has forgotten returns, and delivers its old replicas",
+    W19 TtlSparesDelayedJobs Everything
+        "a delayed job or a returned letter is delivered after its message_ttl",
+    W20 TtlSparesFailedJobs Everything
+        "a job that has failed is delivered after its message_ttl",
 
     F01 ViewDropsSharedChannel Fleet
         "a channel leaves /lookup when one of its nodes deletes it, although others have it",

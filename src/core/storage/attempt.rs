@@ -31,7 +31,7 @@ impl Attempt {
     pub fn stamped(self, known: Option<Self>, term: u32) -> Self {
         match known {
             Some(known) if (known.attempts, known.due) == (self.attempts, self.due) => known,
-            // A primary may have merged an attempt of a later term, and goes on until it hears of it.
+            // A primary may have merged an attempt of a later term, before it hears of that term.
             Some(known) if known.term >= term => {
                 Self { term: known.term, change: known.change.saturating_add(1), ..self }
             }

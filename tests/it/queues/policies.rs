@@ -16,7 +16,7 @@ fn shown(node: &Nsqd, topic: &str, channel: &str) -> Vec<String> {
 #[test]
 fn finished_messages_come_again_after_a_seek_and_a_restart() {
     let mut node = Nsqd::start(&[]);
-    node.create_channel("t", "slow"); // keeps the messages
+    crate::support::set_policy(&node, "retention = '1d'");
     node.create_channel("t", "c");
     node.post_ok("/mpub?topic=t", b"one\ntwo\nthree");
     let mut consumer = node.consumer("t", "c", 1);

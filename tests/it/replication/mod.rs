@@ -1,5 +1,6 @@
 //! Replicas of messages on other nodes, and the homes of topics.
 
+mod absences;
 mod backlog;
 mod damage;
 mod features;

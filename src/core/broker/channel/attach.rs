@@ -31,6 +31,18 @@ struct Unfinished {
     has_run: bool,
 }
 
+/// Whether the journal, which knows the delayed publishes before `known_end`, says nothing of a
+/// record. It may know of finished ones that the replicas have not heard of.
+fn is_unknown(record: &SavedMessage, cursor: &ChannelCursor, known_end: Position) -> bool {
+    let is_known_delayed = record.deliver_at != 0 && record.position < known_end;
+    cursor.will_read(record.position.seq) && !is_known_delayed
+}
+
+fn united(mut ranges: Ranges, more: &Ranges) -> Ranges {
+    ranges.union(more);
+    ranges
+}
+
 impl Channel {
     /// Resumes reading a log. `cursor` has the end of the log, and `journal` what this node has
     /// saved. Returns the jobs whose records are missing or damaged for now.
@@ -51,23 +63,14 @@ impl Channel {
         // After a power failure a chapter may be shorter. The other replicas send the rest.
         cursor.next = saved.next.max(log.start()).min(cursor.end);
         cursor.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= cursor.end).collect();
-        // The journal knows of finished records that the replicas may not have heard of.
-        let is_known_delayed =
-            |it: &SavedMessage| it.deliver_at != 0 && it.position < saved.known_end;
-        let is_new = |it: &SavedMessage| cursor.will_read(it.position.seq) && !is_known_delayed(it);
-        records.retain(|it| is_new(it) || replayed.contains(it.position.seq));
-        let mut skipped = finished.clone();
-        skipped.union(&replayed);
-        let mut passed = Ranges::from_iter(records.iter().map(|it| seqs_of(it.position)));
-        passed.union(&skipped);
+        let is_replayed = |it: &SavedMessage| replayed.contains(it.position.seq);
+        records.retain(|it| is_unknown(it, &cursor, saved.known_end) || is_replayed(it));
+        let skipped = united(finished.clone(), &replayed);
+        let passed = united(records.iter().map(|it| seqs_of(it.position)).collect(), &skipped);
         cursor.resume(&skipped, &passed, positions);
         self.is_dirty |= cursor.next != saved.next;
         self.has_grown |= saved.known_end != cursor.end;
 
-        // `elsewhere` counts the deferred publishes that are finished. Without it, only the journal
-        // knows how many of them the cursor is going to pass. But that count is too high if a full
-        // disk has freed files after the last checkpoint.
-        let counts_anew = !passed.is_empty() || saved.next < log.start();
         let mut pending_ahead = 0;
         let mut unfinished = log.skipped();
         for mut message in merged(pending, records) {
@@ -85,10 +88,7 @@ impl Channel {
                     cursor.kept.insert(seq, seq + 1);
                 }
             }
-            if let Some(attempt) = jobs.remove(&seq) {
-                sometimes!("failed_job_attached");
-                message.add_attempt(attempt, now);
-            }
+            message.add_attempt(jobs.remove(&seq), now);
             self.take_in(&message, now);
         }
         if !replayed.is_empty() {
@@ -96,7 +96,10 @@ impl Channel {
         }
         // A cursor that was still looking ahead has saved no count of what it had found.
         cursor.deferred_ahead = pending_ahead.max(saved.deferred_ahead);
-        if counts_anew {
+        // `elsewhere` counts the deferred publishes that are finished. Without it, only the journal
+        // knows how many of them the cursor is going to pass. But that count is too high if a full
+        // disk has freed files after the last checkpoint.
+        if !passed.is_empty() || saved.next < log.start() {
             cursor.deferred_ahead = pending_ahead;
             count_finished_ahead(&mut cursor, deferred, saved.known_end, &unfinished);
         }
@@ -106,8 +109,8 @@ impl Channel {
         self.add_lacking_deferred(&mut cursor, lacking, &mut unfinished, now);
         let behind = Ranges::from_iter([(log.start().seq, cursor.next.seq)]);
         self.report_finished_in_journal(id, &behind.without(&unfinished).without(&skipped));
-        jobs.retain(|&seq, _| seq >= cursor.next.seq || unfinished.contains(seq));
-        jobs.retain(|&seq, _| !finished.contains(seq));
+        let may_come = |seq| seq >= cursor.next.seq || unfinished.contains(seq);
+        jobs.retain(|&seq, _| may_come(seq) && !finished.contains(seq));
         self.put_attached(id, cursor);
         jobs
     }
@@ -169,7 +172,7 @@ impl Channel {
 
         let saved = SavedMessage { log_id, position, id, attempts: 0, timestamp, deliver_at: 0 };
         let mut message = Unfinished::from(saved);
-        message.add_attempt(attempt, now);
+        message.add_attempt(Some(attempt), now);
         self.take_in(&message, now);
         self.is_dirty = true;
     }
@@ -212,7 +215,9 @@ impl Unfinished {
     }
 
     /// Takes what the replicas know about this message. It wins against the journal by its version.
-    fn add_attempt(&mut self, attempt: Attempt, now: Now) {
+    fn add_attempt(&mut self, attempt: Option<Attempt>, now: Now) {
+        let Some(attempt) = attempt else { return };
+        sometimes!("failed_job_attached");
         self.has_run = true;
         if attempt >= Attempt::new(self.saved.attempts, self.saved.deliver_at) {
             self.saved.attempts = attempt.attempts;

@@ -32,15 +32,21 @@ const STALLED_DELAY: Duration = Duration::from_secs(1);
 /// How long an expired message is deferred while its node is out of touch.
 const WITHHELD_DELAY: Duration = Duration::from_secs(5);
 
-/// What a pull needs of the topic.
-pub(crate) struct PullSource<'a, D: Disk> {
-    pub(crate) logs: &'a mut TopicLogs<D>,
+/// How a topic treats the messages that it delivers.
+#[derive(Clone, Copy)]
+pub(crate) struct Handling {
     /// Whether the topic is ephemeral, so that its log cannot be read again.
     pub(crate) keeps_bodies: bool,
     /// Whether the topic has dead letters, which must not die again.
     pub(crate) is_dead_topic: bool,
     /// Whether the node is out of touch, and so must not end replicated messages for their age.
     pub(crate) withholds_expired: bool,
+}
+
+/// What a pull needs of the topic.
+pub(crate) struct PullSource<'a, D: Disk> {
+    pub(crate) logs: &'a mut TopicLogs<D>,
+    pub(crate) handling: Handling,
     pub(crate) steps: &'a ClockSteps,
     pub(crate) key_check: &'a KeyCheck,
     pub(crate) reads: &'a mut DiskReads,
@@ -54,9 +60,7 @@ struct Filling<'a> {
     bytes_left: usize,
     count: u64,
     fresh: u64,
-    keeps_bodies: bool,
-    is_dead_topic: bool,
-    withholds_expired: bool,
+    handling: Handling,
     /// Judges the age of each message.
     cut: Cut<'a>,
     /// Whether two messages may have the same id, because they come from two nodes or one is a
@@ -79,15 +83,7 @@ impl Channel {
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
-        let PullSource {
-            logs,
-            keeps_bodies,
-            is_dead_topic,
-            withholds_expired,
-            steps,
-            key_check,
-            reads,
-        } = source;
+        let PullSource { logs, handling, steps, key_check, reads } = source;
         self.expire(now, wakes);
         self.review_canaries(wakes);
         self.begin_throttled_pull(consumer, now, wakes);
@@ -104,9 +100,7 @@ impl Channel {
             bytes_left: limits.bytes_max,
             count: 0,
             fresh: 0,
-            keeps_bodies,
-            is_dead_topic,
-            withholds_expired,
+            handling,
             cut: Cut::by_age(self.rules, now, steps),
             may_have_duplicate_ids: logs.has_others(),
             until_id: None,
@@ -122,10 +116,8 @@ impl Channel {
         let count = filling.count;
         let mut fresh = filling.fresh;
         if self.has_throttle() {
-            self.count_for_throttle(
-                if mutant!(RedeliveryIgnoresRate) { fresh } else { count },
-                now,
-            );
+            let counted = if mutant!(RedeliveryIgnoresRate) { fresh } else { count };
+            self.count_for_throttle(counted, now);
             fresh = count; // an output buffer would bunch the deliveries that the rate has spaced
         }
 
@@ -579,7 +571,7 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
         let mut pending = PendingMessage { turn: Turn::Has, ..PendingMessage::new(log_id, record) };
-        if self.keeps_bodies {
+        if self.handling.keeps_bodies {
             pending = pending.with_body(record.body);
         }
         if let Some(cause) = channel.take_cause_of_unread(pending.id) {
@@ -608,7 +600,7 @@ impl Filling<'_> {
         if is_id_in_use {
             return channel.defer_duplicate_id(pending, self.now);
         }
-        if let Some(record) = record.filter(|record| self.cut.has_expired(record)) {
+        if let Some(record) = record.filter(|record| self.has_expired(&pending, record)) {
             return self.end_expired(channel, pending, record);
         }
 
@@ -624,14 +616,19 @@ impl Filling<'_> {
         deliver(Delivery { timestamp, attempts, id, body });
     }
 
+    fn has_expired(&self, pending: &PendingMessage, record: &Record<'_>) -> bool {
+        mutant!(TtlSparesFailedJobs && pending.has_run(), return false);
+        self.cut.has_expired(record)
+    }
+
     /// Drops a message that is too old, unless an operator should see it among the dead letters.
     #[cold]
     fn end_expired(&self, channel: &mut Channel, pending: PendingMessage, record: &Record<'_>) {
         mutant!(DropsExpiredFailedJob, return channel.drop_expired(&pending));
-        if self.withholds_expired && pending.log_id.is_chapter() {
+        if self.handling.withholds_expired && pending.log_id.is_chapter() {
             let withheld = PendingMessage { turn: Turn::Waits, ..pending };
             channel.defer(withheld, self.now.after(WITHHELD_DELAY));
-        } else if (pending.has_run() || is_returned(record)) && !self.is_dead_topic {
+        } else if (pending.has_run() || is_returned(record)) && !self.handling.is_dead_topic {
             channel.set_aside(pending, DeadCause::new(DeadReason::Expired, ""));
         } else {
             channel.drop_expired(&pending);

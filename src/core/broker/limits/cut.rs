@@ -86,6 +86,7 @@ impl<'a> Cut<'a> {
     /// its own delay, its death, or its return from the dead letters.
     #[inline] // for each delivery
     pub(crate) fn has_expired(&self, record: &Record<'_>) -> bool {
+        mutant!(TtlSparesDelayedJobs && record.deliver_at != 0, return false);
         // Release 0.5.0 has marked a returned letter in this way, without the time of its return.
         if self.expired_before == i64::MIN || record.deliver_at == record.timestamp {
             return false;

@@ -4,7 +4,7 @@ use std::io;
 
 use grapevine_storage::Disk;
 
-use crate::channel::PullSource;
+use crate::channel::{Handling, PullSource};
 use crate::{ConsumerId, DEAD_SUFFIX, DiskReads, Listener, Now, Topic, Wakes};
 
 /// A message on its way to a consumer.
@@ -99,8 +99,11 @@ impl<D: Disk> Topic<D> {
         if self.limits.are_used() {
             self.drop_excess(now)?;
         }
-        let keeps_bodies = self.name.is_ephemeral();
-        let withholds_expired = self.limits.are_used() && !self.may_drop(now);
+        let handling = Handling {
+            keeps_bodies: self.name.is_ephemeral(),
+            is_dead_topic: self.name.ends_with(DEAD_SUFFIX),
+            withholds_expired: self.limits.are_used() && !self.may_drop(now),
+        };
         if self.is_exiting {
             // Another topic may use the files already.
             return Ok(Pulled::default());
@@ -110,9 +113,7 @@ impl<D: Disk> Topic<D> {
         };
         let source = PullSource {
             logs: &mut self.logs,
-            keeps_bodies,
-            is_dead_topic: self.name.ends_with(DEAD_SUFFIX),
-            withholds_expired,
+            handling,
             steps: &self.settings.clock_steps,
             key_check: self.keys.check(),
             reads,

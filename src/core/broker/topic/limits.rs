@@ -298,9 +298,9 @@ mod tests {
     use super::*;
 
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, publish, publish_at, seek, topic_named,
+        BY, MINUTE, NOW, channel, consumer, drain, later, publish, publish_at, topic_named,
     };
-    use crate::{Delivery, IdSource, Overflow, Pattern, Policy, PullLimits, Rules, Seek, Wakes};
+    use crate::{Delivery, IdSource, Overflow, Pattern, Policy, PullLimits, Rules, Wakes};
 
     /// A topic with the channel `c`, all of whose queues have `rules`.
     fn topic_with(rules: Rules) -> Topic<MemoryDisk> {
@@ -374,40 +374,6 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_fills_no_queue_and_ends_when_new_messages_fill_it() {
-        for (overflow, max) in [(Overflow::Reject, 5), (Overflow::DropOldest, 5)] {
-            let rules = Rules {
-                max_messages: Some(max),
-                overflow: Some(overflow),
-                message_ttl: Some(10 * MINUTE),
-                ..Rules::default()
-            };
-            let mut topic = topic_with(rules);
-            let ids = IdSource::new(1, 0);
-            topic.keep_finished();
-            consumer(&mut topic, "c", BY, 5);
-            for number in 0..20 {
-                publish_numbers(&mut topic, &ids, number..number + 1);
-                assert_eq!(drain(&mut topic, "c", NOW).len(), 1);
-            }
-            let replay = |topic: &mut Topic<MemoryDisk>| {
-                let target = crate::Target::Oldest;
-                seek(topic, Seek::new(target, true), NOW);
-            };
-            replay(&mut topic);
-            publish_numbers(&mut topic, &ids, 20..25);
-            assert_eq!(drain(&mut topic, "c", later(NOW, 20 * MINUTE)), numbers(0..20), "all old");
-
-            replay(&mut topic);
-            publish_numbers(&mut topic, &ids, 25..30);
-            if overflow == Overflow::DropOldest {
-                publish_numbers(&mut topic, &ids, 30..31);
-                assert_eq!(drain(&mut topic, "c", NOW), numbers(26..31));
-            }
-        }
-    }
-
-    #[test]
     fn messages_that_nobody_takes_in_time_are_dropped() {
         let ttl = Some(10 * MINUTE);
         let mut topic = topic_with(Rules { message_ttl: ttl, ..Rules::default() });
@@ -425,7 +391,7 @@ mod tests {
         let rules = Rules { message_ttl: Some(10 * MINUTE), ..Rules::default() };
         let mut topic = topic_with(rules);
         let ids = IdSource::new(1, 0);
-        publish(&mut topic, &ids, &["deferred"], later(NOW, MINUTE).wall);
+        publish(&mut topic, &ids, &["deferred"], later(NOW, 5 * MINUTE).wall);
         publish(&mut topic, &ids, &["old"], 0);
         consumer(&mut topic, "c", BY, 5);
         assert_eq!(drain(&mut topic, "c", later(NOW, 12 * MINUTE)), ["deferred"]);

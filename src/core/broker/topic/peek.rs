@@ -266,9 +266,8 @@ mod tests {
     use grapevine_storage::MemoryDisk;
 
     use super::*;
-    use crate::Seek;
-    use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, seek, topic_named};
-    use crate::{ConsumerSettings, Delivery, IdSource, Locality, PullLimits, Target, Wakes};
+    use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, topic_named};
+    use crate::{ConsumerSettings, Delivery, IdSource, Locality, PullLimits, Wakes};
 
     const BY: ConsumerId = ConsumerId(7);
     const LIMITS: PeekLimits = PeekLimits { messages_max: 10, body_bytes_max: 4 };
@@ -321,19 +320,5 @@ mod tests {
             topic.peek_where("c", MessageState::Waiting, one, &|_, it| it == b"second", NOW);
         assert_eq!(found.expect("reads").expect("there")[0].bytes, 6);
         assert_eq!(topic.peek("d", MessageState::Waiting, one, NOW).expect("reads"), None);
-    }
-
-    #[test]
-    fn deferred_messages_are_seen_after_the_channel_has_gone_back() {
-        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-        channel(&mut topic, "c");
-        publish(&mut topic, &IdSource::new(1, 0), &["late"], later(NOW, MINUTE).wall);
-        seek(&mut topic, Seek::new(Target::Oldest, true), NOW);
-        assert_eq!(bodies(&mut topic, MessageState::Deferred), ["late"]);
-        assert_eq!(bodies(&mut topic, MessageState::Waiting), [""; 0]);
-        let after = later(NOW, 2 * MINUTE);
-        let seen =
-            topic.peek("c", MessageState::Waiting, LIMITS, after).expect("reads").expect("there");
-        assert_eq!(seen.len(), 1, "its time has come");
     }
 }

@@ -236,11 +236,10 @@ mod tests {
     use grapevine_storage::MemoryDisk;
 
     use super::*;
-    use crate::Seek;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, publish_at, seek, topic_named,
+        BY, MINUTE, NOW, channel, consumer, drain, later, publish_at, topic_named,
     };
-    use crate::{ClockStep, IdSource, Pattern, Policies, Policy, Rules, Target};
+    use crate::{ClockStep, IdSource, Pattern, Policies, Policy, Rules};
 
     /// A topic that keeps finished messages for ten minutes.
     fn topic_on(disk: &MemoryDisk) -> Topic<MemoryDisk> {
@@ -252,6 +251,10 @@ mod tests {
         channel(&mut topic, "c");
         consumer(&mut topic, "c", BY, 10);
         topic
+    }
+
+    fn retained(topic: &Topic<MemoryDisk>) -> u64 {
+        topic.logs.own.high_watermark.seq - topic.logs.own.replay_start().seq
     }
 
     fn save(topic: &mut Topic<MemoryDisk>, now: Now) {
@@ -276,8 +279,7 @@ mod tests {
         let now = later(NOW, 29 * MINUTE);
         let files = disk.list().expect("lists").len();
         assert!((10..14).contains(&files), "{files}");
-        seek(&mut topic, Seek::new(Target::Oldest, true), now);
-        assert!(drain(&mut topic, "c", now).len() >= 10 * 14);
+        assert!(retained(&topic) >= 10 * 14);
         topic.is_disk_full = true;
         save(&mut topic, later(now, Duration::from_secs(1)));
         assert_eq!(disk.list().expect("lists").len(), 1);
@@ -294,8 +296,7 @@ mod tests {
         for (minutes, messages) in [(9, 2), (11, 0)] {
             let now = later(NOW, minutes * MINUTE);
             save(&mut topic, now);
-            seek(&mut topic, Seek::new(Target::Oldest, true), now);
-            assert_eq!(drain(&mut topic, "c", now).len(), messages, "after {minutes} minutes");
+            assert_eq!(retained(&topic), messages, "after {minutes} minutes");
         }
     }
 

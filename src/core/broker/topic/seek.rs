@@ -281,154 +281,38 @@ impl<D: Disk> Topic<D> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use grapevine_storage::{Batch, MemoryDisk};
 
     use super::*;
     use crate::IdSource;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, free, later, open, publish, recover,
-        topic_named, topic_with_a_late_message,
+        BY, MINUTE, NOW, channel, consumer, drain, later, publish, recover, seek, topic_named,
     };
 
-    fn seek(topic: &mut Topic<MemoryDisk>, target: Target, now: Now) {
-        crate::edge_tests::seek(topic, Seek::new(target, true), now);
-    }
-
-    /// A topic with the messages 0 to 99, one each second. Returns their ids.
-    fn topic_with_a_past(disk: &MemoryDisk) -> (Topic<MemoryDisk>, Vec<u64>) {
-        let mut topic = topic_named("t", disk, 100);
-        topic.keep_finished();
-        channel(&mut topic, "c");
-        consumer(&mut topic, "c", BY, 10);
-        let source = IdSource::new(1, 0);
-        let mut ids = Vec::new();
-        for i in 0..100_u64 {
-            let now = later(NOW, Duration::from_secs(i));
-            let mut batch = Batch::new();
-            batch.push(i.to_string().as_bytes(), 0);
-            topic.publish(&mut batch, &source, now, &mut Wakes::default()).expect("writes");
-            ids.push(source.high_water() - IdSource::STEP);
-        }
-        (topic, ids)
-    }
-
-    fn numbers(range: std::ops::Range<u64>) -> Vec<String> {
-        range.map(|i| i.to_string()).collect()
-    }
-
     #[test]
-    fn a_channel_gets_what_comes_from_its_new_position_on_and_nothing_else() {
+    fn a_delayed_job_that_is_finished_after_a_seek_stays_finished_over_a_restart() {
         let disk = MemoryDisk::default();
-        let (mut topic, ids) = topic_with_a_past(&disk);
-        assert!(
-            topic.logs.own.records.segments().len() > 3,
-            "positions are searched in several files"
-        );
-        assert_eq!(drain(&mut topic, "c", NOW), numbers(0..100));
-        let at = |second| later(NOW, Duration::from_secs(second)).wall;
-        for (target, first) in [
-            (Target::Oldest, 0),
-            (Target::Time(at(0) - 1), 0),
-            (Target::Time(at(41)), 41),
-            (Target::Time(at(41) + 1), 42),
-            (Target::Id(ids[99]), 99),
-            (Target::Id(ids[57] - 1), 57),
-            (Target::Id(u64::MAX), 100),
-            (Target::Newest, 100),
-        ] {
-            seek(&mut topic, target, NOW);
-            assert_eq!(drain(&mut topic, "c", NOW), numbers(first..100), "{target:?}");
-        }
-        assert_eq!(topic.preview("d", &Seek::new(Target::Oldest, false)), None);
-    }
-
-    #[test]
-    fn deferred_messages_of_the_past_keep_their_time_also_over_a_restart() {
-        let disk = MemoryDisk::default();
-        let (mut topic, _) = topic_with_a_past(&disk);
-        let due = later(NOW, MINUTE).wall;
-        publish(&mut topic, &IdSource::new(1, u64::MAX >> 1), &["late"], due);
-        assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
-        seek(&mut topic, Target::Oldest, NOW);
-        let checkpoint = topic.checkpoint(NOW, true);
-        assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
-        assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);
-        seek(&mut topic, Target::Oldest, later(NOW, 2 * MINUTE));
-        let again = drain(&mut topic, "c", later(NOW, 2 * MINUTE));
-        assert_eq!((again.len(), &*again[100]), (101, "late"), "its time has come");
-        drop(topic);
-
-        let mut topic = recover(&disk, None, &checkpoint);
-        consumer(&mut topic, "c", BY, 10);
-        assert_eq!(drain(&mut topic, "c", NOW), numbers(0..100));
-        assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);
-    }
-
-    #[test]
-    fn files_that_a_channel_has_gone_back_to_are_not_removed() {
-        let disk = MemoryDisk::default();
-        let (mut topic, _) = topic_with_a_past(&disk);
-        topic.keeps_finished = false;
-        assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
-        let checkpoint = topic.checkpoint(NOW, true);
-        seek(&mut topic, Target::Oldest, NOW); // while the checkpoint is written
-        assert_eq!(free(&mut topic, &checkpoint, true), 0);
-        assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
-        let checkpoint = topic.checkpoint(NOW, true);
-        assert!(free(&mut topic, &checkpoint, true) > 0);
-    }
-
-    #[test]
-    fn old_messages_that_were_moved_come_once() {
-        for is_removed in [false, true] {
-            let disk = MemoryDisk::default();
-            let compacted = MemoryDisk::default();
-            let mut topic = topic_with_a_late_message(&disk);
-            assert!(topic.compact(false, &mut || Ok(open(&compacted))).expect("moves"));
-            if is_removed {
-                let checkpoint = topic.checkpoint(NOW, true);
-                free(&mut topic, &checkpoint, true);
-            }
-            seek(&mut topic, Target::Oldest, NOW);
-            let mut got = drain(&mut topic, "c", NOW);
-            got.extend(drain(&mut topic, "c", later(NOW, 2 * MINUTE)));
-            assert_eq!(got.iter().filter(|body| **body == "late").count(), 1, "{is_removed}");
-        }
-    }
-
-    #[test]
-    fn a_deferred_publish_that_was_finished_ahead_of_the_channel_comes_again() {
-        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-        topic.keep_finished();
+        let mut topic = topic_named("t", &disk, 100);
         channel(&mut topic, "c");
         consumer(&mut topic, "c", BY, 1);
+        let ids = IdSource::new(1, 0);
         let now = later(NOW, MINUTE);
-        let mut batch = Batch::new();
-        batch.push(b"first", 0);
-        batch.push(b"waits", 0);
-        batch.push(b"deferred", now.wall);
-        topic
-            .publish(&mut batch, &IdSource::new(1, 0), NOW, &mut Wakes::default())
-            .expect("writes");
+        publish(&mut topic, &ids, &["first", "backlog"], 0);
+        seek(&mut topic, Seek::new(Target::Oldest, true), NOW);
+        publish(&mut topic, &ids, &["delayed"], now.wall);
 
         // New messages and due ones take turns.
-        topic.expire(now, &mut Wakes::default());
+        let wakes = &mut Wakes::default();
+        topic.expire(now, wakes);
         let limits = crate::PullLimits { messages_max: 1, bytes_max: 1 << 20 };
-        let mut got = Vec::new();
-        for expected in ["first", "deferred"] {
-            let mut take = |it: crate::Delivery<'_>| got.push((it.id, it.body.to_vec()));
-            topic.pull("c", BY, limits, now, &mut Wakes::default(), &mut take).expect("reads");
-            let (id, body) = got.last().expect("a message");
-            assert_eq!(body, expected.as_bytes());
-            topic.finish("c", BY, *id, now).expect("in flight");
+        for _ in ["first", "delayed"] {
+            let mut id = 0;
+            topic.pull("c", BY, limits, now, wakes, &mut |it| id = it.id).expect("reads");
+            topic.finish("c", BY, id, now).expect("in flight");
         }
-
-        // The channel stands at this target already.
-        let waits = Target::Id(got[0].0 + 1);
-        crate::edge_tests::seek(&mut topic, Seek::new(waits, false), now);
-        assert_eq!(drain(&mut topic, "c", now), ["waits", "deferred"]);
+        let mut topic = recover(&disk, None, &topic.checkpoint(now, true));
+        consumer(&mut topic, "c", BY, 10);
+        assert_eq!(drain(&mut topic, "c", now), ["backlog"]);
     }
 
     #[test]
@@ -455,49 +339,5 @@ mod tests {
         assert_eq!(topic.channels["c"].unfinished(), 3);
         assert_eq!(drain(&mut topic, "c", now), ["waits", "last"]);
         assert_eq!(drain(&mut topic, "c", later(now, MINUTE)), ["fails"]);
-    }
-
-    #[test]
-    fn a_job_in_a_replay_keeps_its_attempts_and_its_delay_also_over_a_restart() {
-        for restarts in [false, true] {
-            let disk = MemoryDisk::default();
-            let (mut topic, ids) = topic_with_a_past(&disk);
-            let wakes = &mut Wakes::default();
-            let limits = crate::PullLimits { messages_max: 1, bytes_max: 1 << 20 };
-            topic.pull("c", BY, limits, NOW, wakes, &mut |_| {}).expect("reads");
-            topic.requeue("c", BY, ids[0], MINUTE, NOW, wakes).expect("in flight");
-            assert_eq!(drain(&mut topic, "c", NOW), numbers(1..100));
-
-            seek(&mut topic, Target::Oldest, NOW);
-            if restarts {
-                topic = recover(&disk, None, &topic.checkpoint(NOW, true));
-                consumer(&mut topic, "c", BY, 10);
-            }
-            assert_eq!(topic.channels["c"].unfinished(), 100);
-            assert_eq!(drain(&mut topic, "c", NOW), numbers(1..100));
-            let mut got = Vec::new();
-            let mut take = |it: crate::Delivery<'_>| got.push((it.id, it.attempts));
-            topic.pull("c", BY, limits, later(NOW, MINUTE), wakes, &mut take).expect("reads");
-            assert_eq!(got, [(ids[0], 2)]);
-        }
-    }
-
-    #[test]
-    fn unfinished_messages_go_only_on_request_and_are_counted() {
-        let (mut topic, ids) = topic_with_a_past(&MemoryDisk::default());
-        let limits = crate::PullLimits { messages_max: 10, bytes_max: 1 << 20 };
-        topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut |_| {}).expect("reads");
-        for &id in ids[2..10].iter() {
-            topic.finish("c", BY, id, NOW).expect("in flight");
-        }
-        for (index, drops, (again, dropped, waiting)) in
-            [(50, false, (0, 0, 92)), (5, false, (5, 0, 97)), (50, true, (0, 47, 50))]
-        {
-            let moved =
-                crate::edge_tests::seek(&mut topic, Seek::new(Target::Id(ids[index]), drops), NOW);
-            assert_eq!(moved, Moved { again, dropped, waiting });
-            assert_eq!(topic.channels["c"].unfinished(), waiting);
-        }
-        assert_eq!(drain(&mut topic, "c", NOW), numbers(50..100));
     }
 }

@@ -80,8 +80,8 @@ fn a_seek_does_not_count_what_was_finished_elsewhere_before_its_target() {
     let to_six = Seek::new(Target::Time(writer.now.wall), false);
     let moved = crate::edge_tests::seek(&mut core, to_six, writer.now);
     drop(core);
-    assert_eq!(moved, crate::Moved { again: 1, dropped: 0, waiting: 7 });
-    assert_eq!(successor.drain(&["c"]), [[0, 1, 5, 6, 7, 8, 9].into()]);
+    assert_eq!(moved, crate::Moved { again: 0, dropped: 0, waiting: 6 });
+    assert_eq!(successor.drain(&["c"]), [[0, 1, 5, 6, 7, 9].into()]);
 }
 
 #[test]

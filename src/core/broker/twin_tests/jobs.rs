@@ -74,20 +74,18 @@ fn the_jobs_before_a_cancelled_one_still_expire_at_the_next_primary() {
 }
 
 #[test]
-fn a_job_whose_only_attempt_was_interrupted_does_not_expire_at_the_next_primary() {
-    let interruptions: [fn(&Node); 2] = [
-        |node| node.lock().lease_in_flight(Moving::All, NOW, &mut Wakes::default()),
-        // Its node crashes after the job has run for a while.
-        |node| node.lock().expire(later(NOW, 2 * SECOND), &mut Wakes::default()),
-    ];
-    for interrupt in interruptions {
-        let mut node = node_with(Rules { max_attempts: Some(1), ..with_ttl() }, true);
-        publish(&mut node, "has run", 1, 0);
-        publish(&mut node, "is new", 1, 0);
-        begin_job(&node);
-        interrupt(&node);
-        assert_eq!(rest_at(&node.successor(NOW), later(NOW, 30 * MINUTE)), ["has run"]);
-    }
+fn an_expired_job_that_has_run_becomes_a_dead_letter_at_the_next_primary() {
+    let mut node = node_with(with_ttl(), true);
+    publish(&mut node, "has run", 1, 0);
+    publish(&mut node, "is new", 1, 0);
+    let id = begin_job(&node);
+    node.lock().requeue("c", BY, id, MINUTE / 2, NOW, &mut Wakes::default()).unwrap();
+
+    let successor = node.successor(NOW);
+    assert_eq!(rest_at(&successor, later(NOW, 30 * MINUTE)), [""; 0]);
+    let letters = successor.lock().dead_letters().unwrap();
+    let letters = Vec::from_iter(letters.iter().map(|it| (&it.message.body[..], it.reason)));
+    assert_eq!(letters, [(&b"has run"[..], crate::DeadReason::Expired)]);
 }
 
 #[test]

@@ -231,7 +231,8 @@ impl Replicator {
     }
 
     /// Notes the nodes that are late with the records of a chapter, and have fallen silent. One
-    /// that has confirmed their arrival is silent only about this topic. Returns whether any is new.
+    /// that has confirmed their arrival is silent only about this topic. Returns whether
+    /// any is new.
     fn note_silent_nodes(&mut self, now: Moment, chapter: &Chapter) -> bool {
         if self.is_blocked(&chapter.topic) {
             return false; // the records have not left this node

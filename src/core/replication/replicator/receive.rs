@@ -231,16 +231,12 @@ impl Replicator {
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
             Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
 
-            Payload::LastRecord { at, checksum } => {
-                self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
-            }
+            Payload::LastRecord { .. }
+            | Payload::Diverged
+            | Payload::Fetch { .. }
+            | Payload::Missing { .. } => self.handle_damage_payload(now, from, chapter, &payload),
             Payload::SaveRequest(request) => self.receive_save_request(from, &chapter, request),
             Payload::SaveAnswer(answer) => self.receive_save_answer(from, &chapter, answer),
-            Payload::Diverged => self.diverge(now, &chapter, None),
-            Payload::Fetch { first, end } => {
-                self.receive_fetch(from, chapter, first.into()..end.into())
-            }
-            Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
             Payload::Bundle(_) | Payload::Unused | Payload::Removed => {
                 return Err(FrameError::OutOfSequence);
@@ -248,6 +244,27 @@ impl Replicator {
             about_nodes => self.handle_node_payload(now, from, about_nodes)?,
         }
         Ok(())
+    }
+
+    /// Handles a frame about replicas that differ or are damaged.
+    fn handle_damage_payload(
+        &mut self,
+        now: Moment,
+        from: NodeId,
+        chapter: Chapter,
+        payload: &Payload<'_>,
+    ) {
+        match *payload {
+            Payload::LastRecord { at, checksum } => {
+                self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
+            }
+            Payload::Diverged => self.diverge(now, &chapter, None),
+            Payload::Fetch { first, end } => {
+                self.receive_fetch(from, chapter, first.into()..end.into())
+            }
+            Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
+            _ => unreachable!("the caller handles all other frames"),
+        }
     }
 
     /// Handles a frame about its sender, or about other nodes.

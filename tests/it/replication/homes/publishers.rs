@@ -36,14 +36,12 @@ fn assert_has_in_order(home: &Nsqd, numbers: Range<usize>) {
     }
 }
 
-/// The same for a home that has not moved. A new channel reads its log from the start: unlike the
-/// ordered one, it needs no round trip for each of thousands of messages.
+/// The same for a home that has not moved. It has a second channel `log`. Unlike the
+/// ordered one, that needs no round trip for each of thousands of messages.
 fn assert_has_logged_in_order(home: &Nsqd, numbers: Range<usize>) {
     assert_eq!(home.channel_stats("t", "c")["depth"], numbers.len());
-    home.post_ok("/channel/create?topic=t&channel=log&from=oldest", b"");
     let mut consumer = home.consumer("t", "log", 2_500);
     let bodies = std::iter::repeat_with(|| consumer.take());
-    let bodies = bodies.filter(|body| !body.starts_with("through"));
     for (want, body) in numbered(numbers).into_iter().zip(bodies) {
         assert!(body == want, "expected {}", want.trim_start_matches('0'));
     }
@@ -94,6 +92,7 @@ fn pipelined_publishes_of_all_kinds_reach_the_home_in_order_and_once() {
 fn whatever_follows_a_long_pipeline_is_answered_after_it() {
     const COUNT: usize = 500;
     let homed = Homed::with(1, &[]);
+    homed.node(0).create_channel("t", "log");
     let endings = [
         (Vec::new(), None),
         (command("PUB other", Some(b"stored here")), Some("OK")),
@@ -130,6 +129,7 @@ fn batches_that_fill_several_requests_are_all_answered_after_the_client_has_stop
     const BATCHES: usize = 30;
     const EACH: usize = 150;
     let homed = Homed::with(1, &[]);
+    homed.node(0).create_channel("t", "log");
     let mut client = homed.node(1).client();
     for batch in 0..BATCHES {
         let bodies = numbered(batch * EACH..(batch + 1) * EACH);
@@ -384,7 +384,8 @@ fn a_channel_that_is_created_at_another_node_gets_the_next_message() {
     homed.node(0).post_ok("/pub?topic=t", b"next");
     assert_eq!(homed.node(0).channel_stats("t", "new")["depth"], 1);
     homed.node(1).post_ok("/channel/create?topic=t&channel=replayed&from=oldest", b"");
-    assert!(homed.node(0).channel_stats("t", "replayed")["depth"].as_u64() >= Some(1));
+    homed.node(0).post_ok("/pub?topic=t", b"last");
+    assert_eq!(homed.node(0).channel_stats("t", "replayed")["depth"], 1);
 }
 
 #[test]

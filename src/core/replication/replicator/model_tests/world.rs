@@ -233,11 +233,11 @@ impl World {
             | Output::AddRetries { .. }
             | Output::Bookkeeping(_)
             | Output::SaveIds { .. }
-            | Output::Contact { .. }
-            | Output::Forgotten
             | Output::CheckDisk
             | Output::ForgetIds { .. } => Err(format!("{x} has no home, but asks for {output:?}")),
             Output::Close { .. }
+            | Output::Contact { .. }
+            | Output::Forgotten
             | Output::Compare { .. }
             | Output::Resume(_)
             | Output::HangUp(_)

@@ -123,14 +123,18 @@ mod tests {
         replica.prior_attempts
     }
 
+    fn change() -> impl Strategy<Value = (u64, Attempt)> {
+        let parts = (0..4_u64, 0..3_u32, 0..3_u32, 0..3_u16, 0..3_i64);
+        parts.prop_map(|(seq, term, change, attempts, due)| {
+            (seq, Attempt { term, change, attempts, due })
+        })
+    }
+
     proptest! {
         #[test]
         fn attempts_merge_to_the_same_table_in_any_order_and_when_repeated(
-            (changes, shuffled) in prop::collection::vec(
-                (0..4_u64, (0..3_u32, 0..3_u32, 0..3_u16, 0..3_i64)
-                    .prop_map(|(term, change, attempts, due)| Attempt { term, change, attempts, due })),
-                1..20,
-            ).prop_flat_map(|all| (Just(all.clone()), Just(all.repeat(2)).prop_shuffle()))
+            (changes, shuffled) in prop::collection::vec(change(), 1..20)
+                .prop_flat_map(|all| (Just(all.clone()), Just(all.repeat(2)).prop_shuffle()))
         ) {
             prop_assert_eq!(table_after(&changes), table_after(&shuffled));
         }

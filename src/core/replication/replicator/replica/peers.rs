@@ -597,7 +597,8 @@ impl Replica {
         self.peers.iter().filter(|(_, peer)| peer.knows_attempts).map(|(&node, _)| node).collect()
     }
 
-    /// Has all earlier deliveries sent again, in a new term. Replicas may have been dropped and made
+    /// Has all earlier deliveries sent again, in a new term. Replicas may have been dropped and
+    /// made
     /// anew since the last one.
     pub(crate) fn resend_attempts(&mut self) {
         mutant!(NewReplicaLacksAttempts, return);
