@@ -58,6 +58,23 @@ fn files(log: MemoryDisk) -> TopicFiles<MemoryDisk> {
     TopicFiles { log: log.clone(), compacted: MemoryDisk::default(), journal: log }
 }
 
+fn policies(is_ordered: bool, is_retained: bool) -> Arc<Policies> {
+    let policy = |channel, rules| Policy {
+        topic: Pattern::new("*").unwrap(),
+        channel,
+        rules,
+        fields: Fields::default(),
+    };
+    let retention = is_retained.then_some(Duration::from_hours(24));
+    Arc::new(Policies::new(vec![
+        policy(
+            Pattern::new("a").into_iter().next(),
+            Rules { in_order: Some(is_ordered), ..Rules::default() },
+        ),
+        policy(None, Rules { retention, ..Rules::default() }),
+    ]))
+}
+
 /// A topic whose channel `a` may have `in_order`. Each channel has one consumer.
 fn topic(
     is_ordered: bool,
@@ -69,20 +86,7 @@ fn topic(
     let files = files(MemoryDisk::default());
     let topic = StoredTopic::create(name, files, file_options(), settings).unwrap();
     let mut core = topic.lock();
-    let policy = |channel, rules| Policy {
-        topic: Pattern::new("*").unwrap(),
-        channel,
-        rules,
-        fields: Fields::default(),
-    };
-    let retention = is_retained.then_some(Duration::from_hours(24));
-    core.set_policies(&Arc::new(Policies::new(vec![
-        policy(
-            Pattern::new("a").into_iter().next(),
-            Rules { in_order: Some(is_ordered), ..Rules::default() },
-        ),
-        policy(None, Rules { retention, ..Rules::default() }),
-    ])));
+    core.set_policies(&policies(is_ordered, is_retained));
     for channel in CHANNELS {
         core.create_channel(&ChannelName::new(channel).unwrap(), now, &mut Wakes::default());
         let consumer = ConsumerSettings {
@@ -390,6 +394,8 @@ fn export_and_replay(history: &mut History) {
     if !history.is_retained {
         return;
     }
+    // What stays in the own log for lack of space is replayed only after its export.
+    history.size.file_bytes_max = u64::MAX;
     history.live(600);
     while history.export() || !history.in_flight.is_empty() {
         history.answer(true);
@@ -574,10 +580,14 @@ fn a_file_is_exported_once_although_it_stays_for_a_consumer_over_a_restart() {
         let (topic, _) =
             StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Quiet)
                 .unwrap();
-        let mut core = topic.lock();
-        let mut seek = Seek::new(Target::Oldest, false);
-        while !core.search(&mut seek, history.now).unwrap() {}
-        assert_eq!(core.preview("b", &seek).unwrap().again, 0, "{is_retained}");
+        topic.lock().set_policies(&policies(false, true));
+        topic.lock().set_exporting(true, history.now, &mut Wakes::default());
+        history.topic = topic;
+        history.chapters.clear();
+        while history.write_chapter(|_| {}) {}
+        let records = |it: &Written| Log::open(it.disk.clone(), log_options()).unwrap().0.end().seq;
+        let exported: u64 = history.chapters.iter().map(records).sum();
+        assert_eq!(exported, history.in_flight.len() as u64, "only what the consumer had");
     }
 }
 
@@ -601,6 +611,7 @@ fn a_part_of_a_file_is_exported_once_whatever_is_saved_before_a_restart() {
     let (topic, _) =
         StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Quiet)
             .unwrap();
+    topic.lock().set_policies(&policies(false, true));
     history.topic = topic;
     while history.write_chapter(|_| {}) {}
     assert_eq!(history.chapters.len(), 5, "one for each message");
