@@ -219,6 +219,11 @@ impl ChapterInfo {
         self.updates.must_save = true;
     }
 
+    /// Tells the replicas that a replay brings what a late channel has missed.
+    pub(crate) fn mark_catch_up(&mut self, mark: ReplayMark) {
+        self.newly_listed.push((Reader::CatchUp(mark), Ranges::all()));
+    }
+
     /// What the journal stores about the chapter.
     pub(crate) fn saved(&self, high_watermark: Position) -> SavedChapter {
         SavedChapter {

@@ -559,6 +559,11 @@ impl ChannelCursors {
         self.get(message.log_id).is_some_and(|cursor| cursor.is_replayed(message.position.seq))
     }
 
+    /// See [`ChannelCursor::never_expires`].
+    pub(crate) fn never_expires(&self, message: &PendingMessage) -> bool {
+        self.get(message.log_id).is_some_and(|cursor| cursor.never_expires(message.position.seq))
+    }
+
     /// Whether a replay has unread messages.
     pub(crate) const fn has_replay(&self) -> bool {
         self.replays > 0

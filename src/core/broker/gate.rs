@@ -147,7 +147,6 @@ impl Gate {
     /// Whether a policy may drop replicated messages. Otherwise other nodes may have run them, or
     /// have a newer policy. They would take a drop for a FIN.
     pub(crate) fn may_drop_replicated(&self, now: Moment) -> bool {
-        mutant!(DropsWhileOutOfTouch, return true);
         let (Self::Open(lease) | Self::Home { lease, .. }) = self else { return false };
         lease.is_up_to_date(now) && !lease.is_out_of_touch.load(Ordering::Acquire)
     }

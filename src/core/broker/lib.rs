@@ -121,7 +121,7 @@ pub use notifier::Notifier;
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules, Scope};
 pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
 pub use rate::{Rate, RateError};
-pub use replay_marks::{replays_of, with_replays};
+pub use replay_marks::{Replayed, replays_of, with_replays};
 pub use replica_log::ReplicaLog;
 pub use stored::{EXPIRY_ROUNDS, FileOptions, QUIET_ROUNDS_MAX, SMALL_SEGMENT_TIME, StoredTopic};
 pub use stored::{FileTask, Loss, Notice, TopicOwner};

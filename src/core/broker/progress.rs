@@ -12,6 +12,7 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, Log, LogId, Position, PriorAttempts, Ranges, Record, SavedMessage};
 
 use crate::KnownChapter;
+use crate::Replayed;
 use crate::topic::failover::find_record;
 
 /// A channel skips a range of so many finished records without reading it.
@@ -23,7 +24,7 @@ const LONG_RANGE_MIN: u64 = 4_096;
 pub(crate) struct Progress {
     pub(crate) finished: Ranges,
     /// The records that the channel has finished and a replay has not, and where they begin.
-    pub(crate) replayed: Option<(Position, Ranges)>,
+    pub(crate) replayed: Option<(Position, Replayed)>,
     /// The attempts and due times of the messages that have run, by seq.
     pub(crate) jobs: PriorAttempts,
     /// The records that become pending, without their attempts.
@@ -40,7 +41,7 @@ pub(crate) struct FoundRecords {
     /// Those records of all channels, in the order of the log. Damaged ones are missing.
     records: Vec<SavedMessage>,
     positions: BTreeMap<u64, Position>,
-    replayed: BTreeMap<ChannelName, (Position, Ranges)>,
+    replayed: BTreeMap<ChannelName, (Position, Replayed)>,
 }
 
 impl FoundRecords {
@@ -61,10 +62,11 @@ impl FoundRecords {
             let mut unread = Ranges::from_iter([(start.seq, end.seq)]);
             let mut passed = finished.clone();
             if let Some(replayed) = known.replayed.get(name) {
-                let from = find_record(log, replayed.first_from(0).unwrap_or(0).min(end.seq))?;
+                let from =
+                    find_record(log, replayed.records.first_from(0).unwrap_or(0).min(end.seq))?;
                 found.replayed.insert(name.clone(), (from, replayed.clone()));
-                unread.union(replayed);
-                passed.union(replayed);
+                unread.union(&replayed.records);
+                passed.union(&replayed.records);
             }
             let mut wanted = unread.without(finished);
             // No channel reads a compacted chapter in order, so all its messages are pending.

@@ -9,6 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Finished, Ranges, Reader, ReplayMark};
 
+/// The finished records of a chapter that a channel gets again.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Replayed {
+    pub(crate) records: Ranges,
+    /// Those that an operator has asked for, which never expire. A late channel has missed the
+    /// others.
+    pub(crate) requested: Ranges,
+}
+
 /// The replays that one chapter has had.
 #[derive(Debug, Default)]
 pub(crate) struct ChapterReplays {
@@ -35,6 +44,7 @@ impl ChapterReplays {
                 | Reader::Retention
                 | Reader::Assumed
                 | Reader::Compacted
+                | Reader::CatchUp(_)
                 | Reader::Beginning(_)
                 | Reader::Unknown(_) => {}
             }
@@ -113,17 +123,22 @@ pub fn replays_of(finished: &Finished, channel: &str) -> Vec<Reader> {
 
 /// Takes the records that replays still need out of what their channels have finished, and returns
 /// them.
-pub(crate) fn reopen_replayed(finished: &mut Finished) -> BTreeMap<ChannelName, Ranges> {
+pub(crate) fn reopen_replayed(finished: &mut Finished) -> BTreeMap<ChannelName, Replayed> {
     let mut all = BTreeMap::new();
     for channel in Vec::from_iter(finished.keys().filter_map(Reader::channel).cloned()) {
         let reader = Reader::of(&channel);
-        let mut reopened = Ranges::new();
+        let mut reopened = Replayed::default();
         for replay in replays_of(finished, &channel) {
-            reopened.union(&finished[&reader].without(&finished[&replay]));
+            let needed = finished[&reader].without(&finished[&replay]);
+            reopened.records.union(&needed);
+            if !matches!(replay, Reader::Replay(it) if finished.contains_key(&Reader::CatchUp(it)))
+            {
+                reopened.requested.union(&needed);
+            }
         }
 
-        if !reopened.is_empty() {
-            finished.entry(reader).and_modify(|done| *done = done.without(&reopened));
+        if !reopened.records.is_empty() {
+            finished.entry(reader).and_modify(|done| *done = done.without(&reopened.records));
             all.insert(channel, reopened);
         }
     }
@@ -142,9 +157,11 @@ mod tests {
             (Reader::of(&replayed), Ranges::from_iter([(0, 2), (3, 90)])),
             (Reader::Replay(ReplayMark::new(&replayed, 2)), Ranges::below(50)),
             (Reader::Replay(ReplayMark::new(&replayed, 1)), Ranges::below(70)),
+            (Reader::CatchUp(ReplayMark::new(&replayed, 2)), Ranges::all()),
             (Reader::of(&other), Ranges::below(100)),
         ]);
-        let reopened = Ranges::from_iter([(50, 90)]);
+        let [records, requested] = [50, 70].map(|first| Ranges::from_iter([(first, 90)]));
+        let reopened = Replayed { records, requested };
         assert_eq!(reopen_replayed(&mut finished), [(replayed.clone(), reopened)].into());
         assert_eq!(finished[&Reader::of(&replayed)], Ranges::from_iter([(0, 2), (3, 50)]));
         assert_eq!(finished[&Reader::of(&other)], Ranges::below(100));

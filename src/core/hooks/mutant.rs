@@ -415,13 +415,9 @@ mutants! {
         "attempts have no version, so a replica keeps the longer delay after a retry",
     W16 DeliversBeforeAsking Everything
         "a node that has stood still runs the jobs that were cancelled meanwhile",
-    W17 DropsWhileOutOfTouch Everything
-        "a node that is cut off drops its copies of jobs that wait for their retry elsewhere",
-    W18 ForgottenNodeDelivers Everything
-        "a node that an operator has forgotten returns, and delivers its old replicas",
-    W19 TtlSparesDelayedJobs Everything
+    W17 TtlSparesDelayedJobs Everything
         "a delayed job or a returned letter is delivered after its message_ttl",
-    W20 TtlSparesFailedJobs Everything
+    W18 TtlSparesFailedJobs Everything
         "a job that has failed is delivered after its message_ttl",
 
     F01 ViewDropsSharedChannel Fleet

@@ -25,6 +25,9 @@ pub enum Reader {
     Retention,
     /// One replay of a channel.
     Replay(ReplayMark),
+    /// Says that a replay brings what a late channel has missed, so that these messages expire as
+    /// new ones do. It has finished all records.
+    CatchUp(ReplayMark),
     /// Says that a node has only assumed the list of channels. It has finished all records.
     Assumed,
     /// Says that the chapter has compacted messages and returned dead letters, which are not sorted
@@ -61,6 +64,7 @@ const RETENTION: &str = "retained#ephemeral";
 const ASSUMED: &str = "assumed#ephemeral";
 const COMPACTED: &str = "compacted#ephemeral";
 const REPLAY: &str = "replay";
+const CATCH_UP: &str = "catch-up";
 const BEGINNING: &str = "began";
 
 impl Reader {
@@ -105,6 +109,7 @@ impl Reader {
             | Self::Retention
             | Self::Assumed
             | Self::Compacted
+            | Self::CatchUp(_)
             | Self::Beginning(_)
             | Self::Unknown(_) => false,
         }
@@ -118,9 +123,8 @@ impl Reader {
             Self::Retention => RETENTION.to_owned(),
             Self::Assumed => ASSUMED.to_owned(),
             Self::Compacted => COMPACTED.to_owned(),
-            Self::Replay(it) => {
-                encode_mark(REPLAY, it.channel_hash, it.requested_at.cast_unsigned())
-            }
+            Self::Replay(mark) => mark.encode(REPLAY),
+            Self::CatchUp(mark) => mark.encode(CATCH_UP),
             Self::Beginning(it) => encode_mark(BEGINNING, it.channel_hash, it.first),
         }
     }
@@ -137,6 +141,9 @@ impl Reader {
             _ => match decode_mark(name) {
                 Some((REPLAY, channel_hash, time)) => {
                     Self::Replay(ReplayMark { channel_hash, requested_at: time.cast_signed() })
+                }
+                Some((CATCH_UP, channel_hash, time)) => {
+                    Self::CatchUp(ReplayMark { channel_hash, requested_at: time.cast_signed() })
                 }
                 Some((BEGINNING, channel_hash, first)) => {
                     Self::Beginning(Beginning { channel_hash, first })
@@ -156,6 +163,10 @@ impl ReplayMark {
     /// The wall time of the request, in nanoseconds.
     pub const fn requested_at(self) -> i64 {
         self.requested_at
+    }
+
+    fn encode(self, kind: &str) -> String {
+        encode_mark(kind, self.channel_hash, self.requested_at.cast_unsigned())
     }
 
     /// Whether it marks a replay of `channel`.
@@ -197,6 +208,7 @@ mod tests {
             (Reader::Assumed, "assumed#ephemeral"),
             (Reader::Compacted, "compacted#ephemeral"),
             (Reader::Replay(mark), "replay.00000000000000ab.18f#ephemeral"),
+            (Reader::CatchUp(mark), "catch-up.00000000000000ab.18f#ephemeral"),
             (
                 Reader::Beginning(Beginning { channel_hash: 0xab, first: 17 }),
                 "began.00000000000000ab.11#ephemeral",

@@ -1,8 +1,11 @@
 //! Nodes that are away hold nothing up, and do not act on old state when they return.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Nsqd, assert_says, eventually, for_a_while, set_policy, tool};
+use super::replicas::take_all_of_channel;
+use crate::support::{
+    Cluster, Nsqd, assert_says, eventually, for_a_while, policy, request, set_policy, tool,
+};
 
 const FLAGS: [&str; 2] = ["-safety=machine", "-takeover-after=1s"];
 
@@ -87,6 +90,31 @@ fn a_forgotten_node_holds_its_old_replicas_back() {
     let _worker = returned.consumer("t", "c", 1);
     eventually("it says why", || returned.log().contains("the cluster had forgotten this node"));
     for_a_while(DELAY, "the job does not run", || !has_delivered(returned));
+}
+
+#[test]
+fn a_node_that_starts_alone_withholds_expired_jobs_until_it_has_the_policies() {
+    let mut cluster = Cluster::with(3, &FLAGS);
+    set_policy(&cluster.nodes[0], "message_ttl = '5s'");
+    assert_says(&cluster.nodes[0], "create t/c", 0, "");
+    eventually("it is stored", || cluster.nodes[0].post("/pub?topic=t", b"job").status == 200);
+    let stored_at = Instant::now();
+    cluster.nodes[0].kill();
+    eventually("the TTL is raised", || {
+        let raised = policy("message_ttl = '1h'");
+        let answer =
+            request(&cluster.nodes[1].http(), "PUT", "/config/policy", &[], raised.as_bytes());
+        answer.is_ok_and(|it| it.status == 200)
+    });
+    cluster.nodes[1..].iter().for_each(Nsqd::freeze);
+    eventually("the old TTL is over", || stored_at.elapsed() > Duration::from_secs(6));
+
+    cluster.nodes[0].launch();
+    let worker = cluster.nodes[0].consumer("t", "c", 1);
+    for_a_while(Duration::from_secs(6), "it withholds", || !has_delivered(&cluster.nodes[0]));
+    cluster.nodes[1..].iter().for_each(Nsqd::thaw);
+    drop(worker);
+    take_all_of_channel("t", "c", &Vec::from_iter(&cluster.nodes), ["job".to_owned()].into());
 }
 
 #[test]

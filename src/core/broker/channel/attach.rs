@@ -57,7 +57,8 @@ impl Channel {
         let RestoredLog { id, records: log, deferred } = log;
         let InactiveCursor { cursor: saved, pending } = journal;
         let Progress { finished, replayed, mut jobs, mut records, positions } = progress;
-        let (replay_from, replayed) = replayed.unwrap_or_default();
+        let (replay_from, replay) = replayed.unwrap_or_default();
+        let replayed = &replay.records;
         debug_assert!(self.cursors.get(id).is_none() || id == LogId::OWN, "a log is attached once");
 
         // After a power failure a chapter may be shorter. The other replicas send the rest.
@@ -65,7 +66,7 @@ impl Channel {
         cursor.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= cursor.end).collect();
         let is_replayed = |it: &SavedMessage| replayed.contains(it.position.seq);
         records.retain(|it| is_unknown(it, &cursor, saved.known_end) || is_replayed(it));
-        let skipped = united(finished.clone(), &replayed);
+        let skipped = united(finished.clone(), replayed);
         let passed = united(records.iter().map(|it| seqs_of(it.position)).collect(), &skipped);
         cursor.resume(&skipped, &passed, positions);
         self.is_dirty |= cursor.next != saved.next;
@@ -92,7 +93,7 @@ impl Channel {
             self.take_in(&message, now);
         }
         if !replayed.is_empty() {
-            cursor.add_replay(&replayed, &unfinished, replay_from);
+            cursor.add_replay(&replay, &unfinished, replay_from);
         }
         // A cursor that was still looking ahead has saved no count of what it had found.
         cursor.deferred_ahead = pending_ahead.max(saved.deferred_ahead);

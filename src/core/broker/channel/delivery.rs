@@ -29,9 +29,6 @@ const DUPLICATE_ID_DELAY: Duration = Duration::from_secs(1);
 /// How long a message is deferred if its record is damaged or its chapter is being handed over.
 const STALLED_DELAY: Duration = Duration::from_secs(1);
 
-/// How long an expired message is deferred while its node is out of touch.
-const WITHHELD_DELAY: Duration = Duration::from_secs(5);
-
 /// How a topic treats the messages that it delivers.
 #[derive(Clone, Copy)]
 pub(crate) struct Handling {
@@ -50,6 +47,13 @@ pub(crate) struct PullSource<'a, D: Disk> {
     pub(crate) steps: &'a ClockSteps,
     pub(crate) key_check: &'a KeyCheck,
     pub(crate) reads: &'a mut DiskReads,
+}
+
+/// Which reader of a log has found a record.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Origin {
+    New,
+    Replay { never_expires: bool },
 }
 
 /// A consumer being filled: what a delivery needs besides the record itself.
@@ -527,7 +531,7 @@ impl Filling<'_> {
         if channel.skips(log_id, cursor, record, self.now) {
             return self.count_skipped(record);
         }
-        self.offer(channel, log_id, record, false, deliver);
+        self.offer(channel, log_id, record, Origin::New, deliver);
     }
 
     fn visit_replayed(
@@ -550,7 +554,8 @@ impl Filling<'_> {
             channel.defer(PendingMessage::new(log_id, record), due);
             self.count_skipped(record);
         } else {
-            self.offer(channel, log_id, record, true, deliver);
+            let never_expires = cursor.never_expires(record.position.seq);
+            self.offer(channel, log_id, record, Origin::Replay { never_expires }, deliver);
         }
     }
 
@@ -567,7 +572,7 @@ impl Filling<'_> {
         channel: &mut Channel,
         log_id: LogId,
         record: &Record<'_>,
-        is_replayed: bool,
+        origin: Origin,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
         let mut pending = PendingMessage { turn: Turn::Has, ..PendingMessage::new(log_id, record) };
@@ -579,9 +584,10 @@ impl Filling<'_> {
         }
         if channel.is_ordered() && channel.must_wait(&pending, record, self.key_check) {
             self.count_skipped(record);
-            return channel.pass(pending, record.deliver_at == 0 && !is_replayed);
+            return channel.pass(pending, record.deliver_at == 0 && origin == Origin::New);
         }
-        self.take(channel, pending, record.body, (!is_replayed).then_some(record), deliver);
+        let may_expire = origin != Origin::Replay { never_expires: true };
+        self.take(channel, pending, record.body, may_expire.then_some(record), deliver);
     }
 
     /// Each delivery passes here. A message without a `record` never expires.
@@ -626,8 +632,7 @@ impl Filling<'_> {
     fn end_expired(&self, channel: &mut Channel, pending: PendingMessage, record: &Record<'_>) {
         mutant!(DropsExpiredFailedJob, return channel.drop_expired(&pending));
         if self.handling.withholds_expired && pending.log_id.is_chapter() {
-            let withheld = PendingMessage { turn: Turn::Waits, ..pending };
-            channel.defer(withheld, self.now.after(WITHHELD_DELAY));
+            channel.withhold(pending, self.now);
         } else if (pending.has_run() || is_returned(record)) && !self.handling.is_dead_topic {
             channel.set_aside(pending, DeadCause::new(DeadReason::Expired, ""));
         } else {
@@ -654,10 +659,10 @@ impl Filling<'_> {
             return Ok(());
         }
         let is_handed_over = channel.cursors.is_handed_over(pending.log_id);
-        let is_replayed = channel.cursors.is_replayed(&pending);
+        let may_expire = !channel.cursors.never_expires(&pending);
         let mut take = |body: &[u8], record: Option<&Record<'_>>| {
             if let Some(pending) = channel.pending.take_ready() {
-                self.take(channel, pending, body, record.filter(|_| !is_replayed), deliver);
+                self.take(channel, pending, body, record.filter(|_| may_expire), deliver);
             }
         };
         if !is_handed_over && logs.record_of(&pending, &mut take)? {

@@ -1,9 +1,10 @@
-//! Drops the unread and read-ahead messages of a channel that are beyond its limits, or too old.
+//! Drops the messages of a channel that have not run, if they are beyond its limits or too old.
 //!
 //! That frees their space. The age of all others is judged when they are to be delivered.
 
 use std::io;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use grapevine_storage::{Disk, Log, LogId, Record};
 
@@ -11,11 +12,14 @@ use super::Channel;
 use crate::Rules;
 use crate::clock::{ClockSteps, Now};
 use crate::cursor::ChannelCursor;
-use crate::in_flight::PendingMessage;
+use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
 use crate::limits::{Cut, Head, Waiting};
 use crate::topic::returned::is_returned;
 use crate::topic_log::TopicLogs;
+
+/// How long an expired message is deferred while its node is out of touch.
+const WITHHELD_DELAY: Duration = Duration::from_secs(5);
 
 impl Channel {
     /// Finds out how many bytes are waiting, if those and the `new` ones may be over `max_bytes`.
@@ -101,12 +105,43 @@ impl Channel {
         for key in self.pending.key_queues().map(KeyQueues::keys).unwrap_or_default() {
             while let Some(pending) = self
                 .pending
-                .take_behind(key, |it| !self.cursors.is_replayed(it) && is_dropped(it, logs, cut))
+                .take_behind(key, |it| !self.cursors.never_expires(it) && is_dropped(it, logs, cut))
             {
                 self.drop_expired(&pending);
             }
         }
         self.count_behind();
+    }
+
+    /// Drops the delayed messages that have become due, and have expired since. Without `may_drop`
+    /// it withholds those with replicas.
+    pub(crate) fn sweep_ready<D: Disk>(
+        &mut self,
+        logs: &mut TopicLogs<D>,
+        (now, steps): (Now, &ClockSteps),
+        may_drop: bool,
+        bytes_left: &mut usize,
+    ) {
+        let cut = Cut::by_age(self.rules, now, steps);
+        while *bytes_left > 0
+            && let Some(first) = self.pending.first_ready()
+            && !self.cursors.never_expires(first)
+            && !self.cursors.is_handed_over(first.log_id)
+            && is_dropped(first, logs, &cut)
+            && let Some(pending) = self.pending.take_ready()
+        {
+            *bytes_left = bytes_left.saturating_sub(pending.bytes as usize + 1);
+            if may_drop || !pending.log_id.is_chapter() {
+                self.drop_expired(&pending);
+            } else {
+                self.withhold(pending, now);
+            }
+        }
+    }
+
+    /// Puts an expired message off, because other nodes may know of a reason to keep it.
+    pub(super) fn withhold(&mut self, pending: PendingMessage, now: Now) {
+        self.defer(PendingMessage { turn: Turn::Waits, ..pending }, now.after(WITHHELD_DELAY));
     }
 
     pub(super) fn drop_expired(&mut self, pending: &PendingMessage) {

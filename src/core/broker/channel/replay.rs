@@ -3,11 +3,11 @@
 use grapevine_storage::{LogId, Position, Ranges, Record};
 
 use super::Channel;
-use crate::Wakes;
 use crate::clock::{Now, Stamp};
 use crate::cursor::ChannelCursor;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::topic::dead_letters::NO_CONSUMER;
+use crate::{Replayed, Wakes};
 
 impl Channel {
     /// The records of a chapter that the channel has finished, as far as it has reported that. If
@@ -24,7 +24,7 @@ impl Channel {
     pub(crate) fn replay(
         &mut self,
         log_id: LogId,
-        records: &Ranges,
+        records: &Replayed,
         from: Position,
         now: Now,
         wakes: &mut Wakes,

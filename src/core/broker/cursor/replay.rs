@@ -7,6 +7,7 @@
 use grapevine_storage::{Position, Ranges};
 
 use super::{ChannelCursor, CountedRanges};
+use crate::Replayed;
 
 /// What a channel gets again from one chapter.
 #[derive(Debug, Default)]
@@ -14,21 +15,22 @@ pub(super) struct Replay {
     /// The records that it has yet to read, from `next` on.
     todo: CountedRanges,
     next: Position,
-    /// Those, and the ones that it has read. They never expire.
-    records: Ranges,
+    /// Those, and the ones that it has read.
+    all: Replayed,
 }
 
 impl ChannelCursor {
-    /// Lets the channel get finished `records` again. None is before the position `from`, and those
+    /// Lets the channel get finished records again. None is before the position `from`, and those
     /// that are `pending` are not read.
-    pub(crate) fn add_replay(&mut self, records: &Ranges, pending: &Ranges, from: Position) {
+    pub(crate) fn add_replay(&mut self, more: &Replayed, pending: &Ranges, from: Position) {
         let mut todo = self.replay_todo();
         let next = self.replay_position().map_or(from, |next| next.min(from));
-        todo.union(&records.without(pending));
+        todo.union(&more.records.without(pending));
         let replay = self.replay.get_or_insert_default();
         replay.todo = CountedRanges::new(todo);
         replay.next = next;
-        replay.records.union(records);
+        replay.all.records.union(&more.records);
+        replay.all.requested.union(&more.requested);
         self.reported_until = self.reported_until.min(next.seq);
     }
 
@@ -36,7 +38,7 @@ impl ChannelCursor {
     pub(crate) fn end_replay_of(&mut self, done: &Ranges) {
         if let Some(replay) = &mut self.replay {
             replay.todo = CountedRanges::new(replay.todo.without(done));
-            replay.records = replay.records.without(done);
+            replay.all.records = replay.all.records.without(done);
         }
     }
 
@@ -71,7 +73,12 @@ impl ChannelCursor {
 
     /// Whether a replay has brought this record back.
     pub(crate) fn is_replayed(&self, seq: u64) -> bool {
-        self.replay.as_ref().is_some_and(|replay| replay.records.contains(seq))
+        self.replay.as_ref().is_some_and(|replay| replay.all.records.contains(seq))
+    }
+
+    /// Whether an operator has asked for this record again, however old it is.
+    pub(crate) fn never_expires(&self, seq: u64) -> bool {
+        self.replay.as_ref().is_some_and(|replay| replay.all.requested.contains(seq))
     }
 
     /// Whether the next record to read belongs to the replay.

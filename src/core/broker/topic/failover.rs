@@ -32,7 +32,7 @@ pub struct KnownChapter {
     /// The listed channels and the other readers, and what each has finished.
     pub channels: Finished,
     /// What each channel gets again. Adding the chapter takes that out of `channels`.
-    pub replayed: BTreeMap<ChannelName, Ranges>,
+    pub replayed: BTreeMap<ChannelName, crate::Replayed>,
     /// See [`NewChapter::began_as_backlog`](crate::NewChapter::began_as_backlog).
     pub began_as_backlog: bool,
     /// Earlier deliveries of unfinished messages.

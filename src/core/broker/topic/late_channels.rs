@@ -14,6 +14,7 @@ use tracing::warn;
 
 use super::cutoff::end_of_older;
 use super::look_ahead::look_ahead_in;
+use super::replays::Purpose;
 use crate::chapter::Role;
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
@@ -150,7 +151,7 @@ impl<D: Disk> Topic<D> {
             return self.replay_chapters(&channel.name, Gap { since, until: None }, now, wakes);
         }
 
-        // The messages of a gap would come after newer ones, and no limit drops pending messages.
+        // The messages of a gap would come after newer ones, and no limit counts pending messages.
         let rules = self.channels[&channel.name].rules();
         if rules.in_order == Some(true) || rules.drops() {
             return Ok(());
@@ -283,7 +284,7 @@ impl<D: Disk> Topic<D> {
                 chapter.retain_from(from.seq, high_watermark.seq);
             }
             let received = Ranges::from_iter(received_from.map(|seq| (seq, u64::MAX)));
-            self.replay(name, (id, from), &received, mark, now, wakes);
+            self.replay(name, (id, from), &received, (mark, Purpose::CatchUp), now, wakes);
         } else if self.channels.get(name).is_some_and(|it| it.cursors().get(id).is_some()) {
             let until = received_from.unwrap_or(end.unwrap_or(high_watermark).seq);
             self.fill_gap(name, (id, from), until, now, wakes)?;

@@ -184,6 +184,7 @@ impl<D: Disk> Topic<D> {
                 rules.overflow = None;
             }
             channel.drop_excess(rules, &mut self.logs, now, steps, &mut bytes_left)?;
+            channel.sweep_ready(&mut self.logs, (now, steps), may_drop, &mut bytes_left);
             self.next_due = self.next_due.min(channel.next_due());
         }
         if bytes_left > 0 && may_drop {
@@ -384,6 +385,18 @@ mod tests {
         consumer(&mut topic, "c", BY, 5);
         assert_eq!(drain(&mut topic, "c", later(NOW, 12 * MINUTE)), ["young"]);
         assert_eq!(topic.limit_stats().channels[0].1, Dropped { overflow: 0, expired: 2 });
+    }
+
+    #[test]
+    fn a_delayed_message_expires_without_a_consumer() {
+        let mut topic = topic_with(Rules { message_ttl: Some(10 * MINUTE), ..Rules::default() });
+        publish(&mut topic, &IdSource::new(1, 0), &["delayed"], later(NOW, 5 * MINUTE).wall);
+        for (minutes, left) in [(14, 1), (16, 0)] {
+            let now = later(NOW, minutes * MINUTE);
+            topic.expire(now, &mut Wakes::default());
+            topic.drop_excess(now).expect("reads");
+            assert_eq!(topic.channels["c"].unfinished(), left, "after {minutes} minutes");
+        }
     }
 
     #[test]

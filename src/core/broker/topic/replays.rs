@@ -7,6 +7,7 @@ use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{ChapterName, Disk, Finished, LogId, Position, Ranges, ReplayMark};
 
 use crate::Channel;
+use crate::Replayed;
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::Now;
 use crate::cursor::ChannelCursor;
@@ -45,6 +46,15 @@ impl TopicReplays {
     pub(crate) fn is_waiting(&self, channel: &str) -> bool {
         self.waiting.contains_key(channel)
     }
+}
+
+/// Why a channel gets the finished records of a chapter.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Purpose {
+    /// An operator has asked for them.
+    Request,
+    /// It has come late, and has missed them.
+    CatchUp,
 }
 
 impl<D: Disk> Topic<D> {
@@ -119,7 +129,7 @@ impl<D: Disk> Topic<D> {
         name: &ChannelName,
         (id, from): (LogId, Position),
         spared: &Ranges,
-        mark: ReplayMark,
+        (mark, purpose): (ReplayMark, Purpose),
         now: Now,
         wakes: &mut Wakes,
     ) {
@@ -149,13 +159,20 @@ impl<D: Disk> Topic<D> {
         let mut left_out = chapter.left_out_of_replay(from.seq);
         left_out.union(spared);
         chapter.begin_replay(name, left_out, end.seq, mark);
+        let requested = match purpose {
+            Purpose::Request => records.clone(),
+            Purpose::CatchUp => {
+                chapter.mark_catch_up(mark);
+                Ranges::new()
+            }
+        };
         let channel = self.channels.get_mut(name).expect("the channel was just found");
         if channel.cursors().get(id).is_none() {
             let mut cursor = ChannelCursor::new(age, end);
             cursor.is_handed_over = chapter.is_suspended;
             channel.set_cursor(id, cursor);
         }
-        channel.replay(id, &records, from, now, wakes);
+        channel.replay(id, &Replayed { records, requested }, from, now, wakes);
     }
 
     /// Goes on with a replay of a chapter that another primary has begun, and of which this node
@@ -183,6 +200,6 @@ impl<D: Disk> Topic<D> {
         // If the log cannot be read, it is better to begin too early.
         let first = find_record(&mut log.records, done.first_missing(0)).unwrap_or_default();
         let from = first.max(log.records.start()).min(log.high_watermark);
-        self.replay(&channel, (id, from), done, mark, now, wakes);
+        self.replay(&channel, (id, from), done, (mark, Purpose::Request), now, wakes);
     }
 }

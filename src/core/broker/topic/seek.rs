@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 
 use grapevine_storage::{ChapterName, Disk, LogId, Position, Ranges, Record, ReplayMark};
 
+use super::replays::Purpose;
 use crate::channel::Ends;
 use crate::chapter::{ChapterInfo, Role};
 use crate::clock::{Now, Stamp};
@@ -254,7 +255,7 @@ impl<D: Disk> Topic<D> {
 
         let mark = seek.mark.unwrap_or_else(|| ReplayMark::new(&name, now.wall));
         for (id, from) in self.targets(seek) {
-            self.replay(&name, (id, from), &Ranges::new(), mark, now, wakes);
+            self.replay(&name, (id, from), &Ranges::new(), (mark, Purpose::Request), now, wakes);
         }
         self.mark_compacted(seek, mark);
         let waiting = self.channels.get(channel)?.unfinished();

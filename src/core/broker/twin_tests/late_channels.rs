@@ -99,3 +99,20 @@ fn a_late_channel_that_turns_out_to_be_older_gets_the_earlier_messages_once() {
         assert_eq!(drain(&mut node.lock(), "late", now), expected);
     }
 }
+
+#[test]
+fn what_a_late_channel_has_missed_expires_here_and_at_the_next_primary() {
+    let rules = Rules { message_ttl: Some(10 * MINUTE), ..Rules::default() };
+    let topic = Pattern::new("*").unwrap();
+    let policy = Policy { topic, channel: None, rules, fields: Default::default() };
+    let mut node = Node::new(true, &Arc::new(Policies::new(vec![policy])));
+    channel(&mut node.lock(), "slow");
+    publish(&mut node, "old", NOW);
+    publish(&mut node, "young", later(NOW, 5 * MINUTE));
+    add_late_channel(&node, later(NOW, 6 * MINUTE));
+    node.report_updates();
+
+    let now = later(NOW, 11 * MINUTE);
+    assert_eq!(take(&node.successor(now), "late", now), ["young"]);
+    assert_eq!(take(&node, "late", now), ["young"]);
+}

@@ -116,6 +116,14 @@ impl Mutant {
             Self::CancelledBytesCount
             | Self::ReplaysCompactedCopies
             | Self::LeaseMatchesAnyTimestamp => &[MANY_OPERATIONS],
+            // Only a worker at the node's own port asks it for a job at once.
+            Self::DeliversBeforeAsking => &[
+                MANY_OPERATIONS,
+                "run.variant=freezes",
+                "broker.gateway=false",
+                "broker.deferred=0.3",
+                "fault.4.for=16s",
+            ],
             Self::ReplacedHomeConfirms => &[MANY_OPERATIONS, "run.variant=freezes"],
             _ => &[],
         };

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::{decision, mutant};
+use grapevine_hooks::decision;
 use grapevine_protocol::Moment;
 
 use super::Replicator;
@@ -147,7 +147,6 @@ impl Replicator {
     /// Handles the news that another node had given this one up. The cluster may have finished and
     /// forgotten its chapters, so each replica is old until another node knows it.
     pub(super) fn receive_forgotten(&mut self, now: Moment, from: NodeId) {
-        mutant!(ForgottenNodeDelivers, return);
         // A node that was away may have forgotten all those that were not.
         if matches!(self.contact.phase, Phase::InTouch) {
             return;
