@@ -208,9 +208,9 @@ mod tests {
 
     use super::*;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, publish, topic_named,
+        BY, MINUTE, NOW, channel, consumer, drain, later, policy_for_all, publish, topic_named,
     };
-    use crate::{IdSource, Pattern, Policies, Policy, Rules, Topic};
+    use crate::{IdSource, Rules, Topic};
 
     const HOUR: i64 = 3_600_000_000_000;
 
@@ -256,13 +256,7 @@ mod tests {
         for (by, minutes, count) in [(HOUR, 0, 1), (HOUR, 2, 0), (-HOUR, 0, 1), (-HOUR, 2, 0)] {
             let mut topic = topic_with(0);
             let rules = Rules { message_ttl: Some(MINUTE), ..Rules::default() };
-            let all = Pattern::new("*").expect("valid");
-            topic.set_policies(&Arc::new(Policies::new(vec![Policy {
-                topic: all,
-                channel: None,
-                rules,
-                fields: Default::default(),
-            }])));
+            topic.set_policies(&policy_for_all(rules));
             let at = NOW.mono;
             let from = NOW.wall;
             let to = NOW.wall + by;

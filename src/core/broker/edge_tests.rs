@@ -52,6 +52,13 @@ pub(crate) fn settings(mem_queue_size: u64) -> Arc<Settings> {
     })
 }
 
+/// One policy for all topics and their channels.
+pub(crate) fn policy_for_all(rules: crate::Rules) -> Arc<crate::Policies> {
+    let topic = crate::Pattern::new("*").expect("valid");
+    let policy = crate::Policy { topic, channel: None, rules, fields: Default::default() };
+    Arc::new(crate::Policies::new(vec![policy]))
+}
+
 /// Caches nothing, so that reads see the damage that a test has done.
 fn log_options() -> LogOptions {
     let cache = Arc::new(CacheBudget::new(0));

@@ -14,6 +14,7 @@ use grapevine_storage::{
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
+use crate::edge_tests::{Owner, Woken};
 use crate::*;
 
 const BY: ConsumerId = ConsumerId(1);
@@ -21,17 +22,6 @@ const CHANNELS: [&str; 2] = ["a", "b"];
 const KEYS: u64 = 4;
 const READ_AHEAD_MAX: u64 = 300;
 const DELAY: Duration = Duration::from_secs(20);
-
-struct Quiet;
-
-impl Signal for Quiet {
-    fn wake(&self) {}
-    fn close(&self) {}
-}
-
-impl TopicOwner for Quiet {
-    fn tell(&self, _: Notice<'_>) {}
-}
 
 fn log_options() -> LogOptions {
     let cache = Arc::new(CacheBudget::new(1 << 20));
@@ -91,7 +81,7 @@ fn topic(
         core.create_channel(&ChannelName::new(channel).unwrap(), now, &mut Wakes::default());
         let consumer = ConsumerSettings {
             id: BY,
-            signal: Arc::new(Quiet),
+            signal: Arc::new(Woken::default()),
             msg_timeout: Duration::from_secs(1 << 20),
             sample_rate: 0,
             locality: Locality::Global,
@@ -170,7 +160,7 @@ impl History {
         self.now = Now { mono: self.now.mono + time, wall: self.now.wall + time.as_nanos() as i64 };
         self.topic.lock().expire(self.now, &mut Wakes::default());
         self.topic.touch();
-        self.topic.round(false, self.now, &Quiet);
+        self.topic.round(false, self.now, &Owner);
     }
 
     fn publish(&mut self) {
@@ -573,12 +563,12 @@ fn a_file_is_exported_once_although_it_stays_for_a_consumer_over_a_restart() {
                 history.answer(false);
             }
         }
-        assert!(history.topic.save(history.now, &Quiet));
+        assert!(history.topic.save(history.now, &Owner));
 
         let disk = history.topic.lock().own_log().disk().snapshot();
         let name = TopicName::new("t").unwrap();
         let (topic, _) =
-            StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Quiet)
+            StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Owner)
                 .unwrap();
         topic.lock().set_policies(&policies(false, true));
         topic.lock().set_exporting(true, history.now, &mut Wakes::default());
@@ -603,13 +593,13 @@ fn a_part_of_a_file_is_exported_once_whatever_is_saved_before_a_restart() {
     assert!(history.write_chapter(|_| {}));
     for is_paused in [true, false] {
         history.set_paused(is_paused);
-        assert!(history.topic.save(history.now, &Quiet));
+        assert!(history.topic.save(history.now, &Owner));
     }
 
     let disk = history.topic.lock().own_log().disk().snapshot();
     let name = TopicName::new("t").unwrap();
     let (topic, _) =
-        StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Quiet)
+        StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Owner)
             .unwrap();
     topic.lock().set_policies(&policies(false, true));
     history.topic = topic;
@@ -720,7 +710,7 @@ fn discards_copy(is_paused: bool, damage: impl FnOnce(&MemoryDisk, &[String])) -
     }
     let chapter = ChapterName { epoch: 1, writer: 1, number: 1 };
     history.topic.lock().mark_copy(chapter);
-    assert!(history.topic.save(history.now, &Quiet));
+    assert!(history.topic.save(history.now, &Owner));
 
     let disk = history.topic.lock().own_log().disk().snapshot();
     let mut segments = disk.list().unwrap();
@@ -729,7 +719,7 @@ fn discards_copy(is_paused: bool, damage: impl FnOnce(&MemoryDisk, &[String])) -
     damage(&disk, &segments);
     let name = TopicName::new("t").unwrap();
     let (topic, _) =
-        StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Quiet)
+        StoredTopic::load(name, files(disk), file_options(), settings(), history.now, &Owner)
             .unwrap();
     topic.lock().take_copy() == Some(chapter)
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Batch, CacheBudget, Log, LogOptions, MemoryDisk, Mode};
 
+use crate::edge_tests::settings;
 use crate::{
-    ConsumerId, ConsumerSettings, IdSource, Locality, Now, PullLimits, Settings, Signal, Topic,
-    Wakes,
+    ConsumerId, ConsumerSettings, IdSource, Locality, Now, PullLimits, Signal, Topic, Wakes,
 };
 
 const HANGING: usize = 0;
@@ -50,17 +50,8 @@ impl Bench {
             segment_bytes_max: 1 << 20,
             cache: Arc::new(CacheBudget::new(1 << 20)),
         };
-        let settings = Settings {
-            mem_queue_size: 100,
-            msg_timeout_max: Duration::from_secs(900),
-            channel_consumers_max: 0,
-            latency_window: None,
-            clock_steps: Default::default(),
-            order: Default::default(),
-            hold: Default::default(),
-        };
         let log = Log::open(MemoryDisk::default(), options).unwrap().0;
-        let mut topic = Topic::new(TopicName::new("t").unwrap(), log, Arc::new(settings));
+        let mut topic = Topic::new(TopicName::new("t").unwrap(), log, settings(100));
         topic.create_channel(&ChannelName::new("c").unwrap(), at(0), &mut Wakes::default());
         let flags = [Arc::<Flag>::default(), Arc::default(), Arc::default()];
         for (consumer, flag) in flags.iter().enumerate() {

@@ -13,9 +13,10 @@ use grapevine_storage::{
 use proptest::prelude::*;
 
 use crate::edge_tests::Owner;
+use crate::edge_tests::settings;
 use crate::{
-    ConsumerId, ConsumerSettings, FileOptions, IdSource, Locality, Now, PullLimits, Settings,
-    Signal, StoredTopic, Topic, Wakes,
+    ConsumerId, ConsumerSettings, FileOptions, IdSource, Locality, Now, PullLimits, Signal,
+    StoredTopic, Topic, Wakes,
 };
 
 struct Quiet;
@@ -137,18 +138,6 @@ struct World {
     doubtful: BTreeSet<u64>,
 }
 
-fn settings() -> Arc<Settings> {
-    Arc::new(Settings {
-        mem_queue_size: MEM_QUEUE_SIZE,
-        msg_timeout_max: Duration::from_secs(900),
-        channel_consumers_max: 0,
-        latency_window: None,
-        clock_steps: Default::default(),
-        order: Default::default(),
-        hold: Default::default(),
-    })
-}
-
 fn options() -> FileOptions {
     let log = LogOptions {
         mode: Mode::WriteThrough,
@@ -179,8 +168,9 @@ impl World {
     fn new() -> Self {
         let [log, compacted, journal] = [(); 3].map(|()| MemoryDisk::default());
         let files = TopicFiles { log, compacted, journal };
-        let topic = StoredTopic::create(topic_name(), files.clone(), options(), settings())
-            .expect("a memory disk opens");
+        let topic =
+            StoredTopic::create(topic_name(), files.clone(), options(), settings(MEM_QUEUE_SIZE))
+                .expect("a memory disk opens");
         topic.lock().set_whole_bytes_max(0);
         Self {
             files,
@@ -284,7 +274,14 @@ impl World {
     fn restart(&mut self) {
         let files = self.files.clone();
         let options = options();
-        let loaded = StoredTopic::load(topic_name(), files, options, settings(), self.now, &Owner);
+        let loaded = StoredTopic::load(
+            topic_name(),
+            files,
+            options,
+            settings(MEM_QUEUE_SIZE),
+            self.now,
+            &Owner,
+        );
         self.topic = loaded.expect("loads").0;
         self.topic.lock().set_whole_bytes_max(0);
     }

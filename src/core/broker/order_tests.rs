@@ -12,6 +12,7 @@ use grapevine_storage::{
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
+use crate::edge_tests::{Owner, Woken};
 use crate::*;
 
 const BY: ConsumerId = ConsumerId(1);
@@ -31,17 +32,6 @@ const IN_ORDER: Rules = Rules {
     in_order: Some(true),
     scope: None,
 };
-
-struct Quiet;
-
-impl Signal for Quiet {
-    fn wake(&self) {}
-    fn close(&self) {}
-}
-
-impl TopicOwner for Quiet {
-    fn tell(&self, _: Notice<'_>) {}
-}
 
 /// A topic with the channel `c` and one consumer. A message is `key:text`, or a JSON array
 /// whose publisher names no key.
@@ -90,7 +80,7 @@ impl Bench {
     fn pass(&mut self, time: Duration) {
         self.now = Now { mono: self.now.mono + time, wall: self.now.wall + time.as_nanos() as i64 };
         self.topic.touch();
-        self.topic.round(false, self.now, &Quiet);
+        self.topic.round(false, self.now, &Owner);
     }
 
     fn batch(&self, bodies: &str, deliver_at: i64) -> Batch {
@@ -203,13 +193,13 @@ fn load(
     });
     let files = TopicFiles { log: log.clone(), compacted: compacted.clone(), journal: log.clone() };
     let (topic, _) =
-        StoredTopic::load(TopicName::new("t").unwrap(), files, options, settings, now, &Quiet)
+        StoredTopic::load(TopicName::new("t").unwrap(), files, options, settings, now, &Owner)
             .unwrap();
     topic.lock().set_policies(policies);
     topic.recall_ids(now).unwrap();
     topic.lock().create_channel(&ChannelName::new("c").unwrap(), now, &mut Wakes::default());
-    topic.save(now, &Quiet);
-    let signal = Arc::new(Quiet);
+    topic.save(now, &Owner);
+    let signal = Arc::new(Woken::default());
     let msg_timeout = Duration::from_secs(1 << 20);
     let consumer = ConsumerSettings {
         id: BY,
@@ -362,7 +352,7 @@ fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_i
     letter.id = bench.ids.reserve(1, letter.timestamp);
     bench
         .topic
-        .return_to_channel("c", &[letter], None, bench.now, &mut Wakes::default(), &Quiet)
+        .return_to_channel("c", &[letter], None, bench.now, &mut Wakes::default(), &Owner)
         .unwrap();
     assert_eq!([bench.pull(), bench.finish("a:2")], ["", "a:1"]);
 }
@@ -665,7 +655,7 @@ fn ids_that_never_repeat_take_bounded_memory() {
     let mut bench = Bench::with(once(), OrderLimits { ids_max: 100, ..OrderLimits::default() });
     for number in 0..1_000 {
         bench.publish(&number.to_string());
-        bench.topic.sync_all(&Quiet).unwrap();
+        bench.topic.sync_all(&Owner).unwrap();
         bench.pass(SECOND / 100);
     }
     let stats = bench.topic.lock().dedup_stats(bench.now).unwrap();

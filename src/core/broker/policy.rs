@@ -321,6 +321,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::edge_tests::policy_for_all;
 
     fn rules(max_messages: u64) -> Rules {
         Rules { max_messages: Some(max_messages), ..Rules::default() }
@@ -412,12 +413,7 @@ mod tests {
     #[test]
     fn ephemeral_queues_refuse_no_publisher() {
         let rules = Rules { max_messages: Some(1), ..Rules::default() };
-        let all = Policies::new(vec![Policy {
-            topic: Pattern::new("*").unwrap(),
-            channel: None,
-            rules,
-            fields: Default::default(),
-        }]);
+        let all = policy_for_all(rules);
         let rejects = |topic, channel| {
             all.rules(&TopicName::new(topic).unwrap(), ChannelName::new(channel).ok().as_ref())
                 .rejects()

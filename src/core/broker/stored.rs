@@ -739,7 +739,6 @@ fn with_planted_bugs(frame: &Frame, is_whole: bool) -> Frame {
 #[cfg(test)]
 mod tests {
     use parking_lot::Mutex;
-    use std::time::Duration;
 
     use grapevine_protocol::Moment;
     use grapevine_storage::{Batch, MemoryDisk, Mode};
@@ -747,6 +746,7 @@ mod tests {
     use super::*;
     use crate::Notice;
     use crate::TopicOwner;
+    use crate::edge_tests::settings;
     use crate::{IdSource, Loss};
 
     static IDS: IdSource = IdSource::new(1, 0);
@@ -783,25 +783,14 @@ mod tests {
         FileOptions { log, compacted, is_fsync: false }
     }
 
-    fn settings() -> Arc<Settings> {
-        Arc::new(Settings {
-            mem_queue_size: 100,
-            msg_timeout_max: Duration::from_secs(900),
-            channel_consumers_max: 0,
-            latency_window: None,
-            clock_steps: Default::default(),
-            order: Default::default(),
-            hold: Default::default(),
-        })
-    }
-
     fn name() -> TopicName {
         TopicName::new("t").expect("a name")
     }
 
     /// A topic with a channel `c`.
     fn topic(files: &TopicFiles<MemoryDisk>, mode: Mode) -> StoredTopic<MemoryDisk> {
-        let topic = StoredTopic::create(name(), files.clone(), options(mode), settings()).unwrap();
+        let topic =
+            StoredTopic::create(name(), files.clone(), options(mode), settings(100)).unwrap();
         let channel = ChannelName::new("c").expect("a name");
         assert!(topic.lock().create_channel(&channel, NOW, &mut Wakes::default()));
         assert!(topic.save_channel(&channel, NOW, &Owner::default()));
@@ -820,7 +809,7 @@ mod tests {
     fn load(files: &TopicFiles<MemoryDisk>) -> (u64, Vec<String>) {
         let owner = Owner::default();
         let options = options(Mode::WriteThrough);
-        let loaded = StoredTopic::load(name(), files.clone(), options, settings(), NOW, &owner);
+        let loaded = StoredTopic::load(name(), files.clone(), options, settings(100), NOW, &owner);
         let depth = loaded.unwrap().0.lock().stats(NOW, &|_| true).channels[0].depth;
         (depth, owner.losses.into_inner())
     }
@@ -882,7 +871,7 @@ mod tests {
     fn files_with_a_backlog() -> TopicFiles<MemoryDisk> {
         let files = files();
         let options = options(Mode::WriteThrough);
-        let topic = StoredTopic::create(name(), files.clone(), options, settings()).unwrap();
+        let topic = StoredTopic::create(name(), files.clone(), options, settings(100)).unwrap();
         for _ in 0..20_000 {
             publish(&topic);
         }
@@ -900,7 +889,7 @@ mod tests {
     fn load_for_a_new_channel(files: &TopicFiles<MemoryDisk>) -> (u64, u64) {
         let options = options(Mode::WriteThrough);
         let owner = Owner::default();
-        let loaded = StoredTopic::load(name(), files.clone(), options, settings(), NOW, &owner);
+        let loaded = StoredTopic::load(name(), files.clone(), options, settings(100), NOW, &owner);
         let (topic, _) = loaded.unwrap();
         let mut core = topic.lock();
         core.create_channel(&ChannelName::new("c").unwrap(), NOW, &mut Wakes::default());

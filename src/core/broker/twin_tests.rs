@@ -13,8 +13,8 @@ use grapevine_storage::Batch;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::edge_tests::{BY, MINUTE, NOW, Owner, consumer, later};
-use crate::{Now, Overflow, Pattern, Policies, Policy, PullLimits, Rules, Seek, Target, Wakes};
+use crate::edge_tests::{BY, MINUTE, NOW, Owner, consumer, later, policy_for_all};
+use crate::{Now, Overflow, Policies, PullLimits, Rules, Seek, Target, Wakes};
 use node::Node;
 
 mod cases;
@@ -106,13 +106,7 @@ fn policies(kind: Kind) -> Arc<Policies> {
         },
         Kind::Replays => Rules { retention: Some(600 * MINUTE), ..Rules::default() },
     };
-    let topic = Pattern::new("*").expect("valid");
-    Arc::new(Policies::new(vec![Policy {
-        topic,
-        channel: None,
-        rules,
-        fields: Default::default(),
-    }]))
+    policy_for_all(rules)
 }
 
 /// A delivery: the message's number and its attempts.

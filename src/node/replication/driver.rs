@@ -287,8 +287,7 @@ impl Driver {
             Output::HomeChanged { .. }
             | Output::AddIds { .. }
             | Output::AddRetries { .. }
-            | Output::ReadIds(_)
-            | Output::SettingChanged(_) => true,
+            | Output::ReadIds(_) => true,
             other => other.is_file_work(),
         }
     }

@@ -9,17 +9,14 @@ use crate::support::{
 
 const FLAGS: [&str; 2] = ["-safety=machine", "-takeover-after=1s"];
 
-/// The job of this cluster is due after so long.
-const DELAY: Duration = Duration::from_secs(8);
-
-/// A cluster with a delayed job that has the id `job`.
+/// A cluster with a job that has the id `job`.
 fn cluster_with_job(count: usize, rules: &str) -> Cluster {
     let cluster = Cluster::with(count, &FLAGS);
     let first = &cluster.nodes[0];
     set_policy(first, rules);
     assert_says(first, "create t/c", 0, "");
-    let path = format!("/pub?topic=t&id=job&defer={}", DELAY.as_millis());
-    eventually("the job is stored", || first.post(&path, br#"{"id":"job"}"#).status == 200);
+    let path = "/pub?topic=t&id=job";
+    eventually("the job is stored", || first.post(path, br#"{"id":"job"}"#).status == 200);
     cluster
 }
 
@@ -27,7 +24,7 @@ fn cluster_with_job(count: usize, rules: &str) -> Cluster {
 fn primary(cluster: &Cluster) -> usize {
     let has_job = |node: &Nsqd| {
         let stats = node.get("/stats?format=json&topic=t").json();
-        stats["topics"][0]["channels"][0]["deferred_count"] == 1
+        stats["topics"][0]["channels"][0]["depth"] == 1
     };
     eventually("a node has the job", || cluster.nodes.iter().any(has_job));
     cluster.nodes.iter().position(has_job).expect("it has")
@@ -47,14 +44,8 @@ fn a_thawed_node_does_not_run_a_job_that_was_cancelled_meanwhile() {
     let cluster = Cluster::with(3, &FLAGS);
     let [frozen, other, _] = &cluster.nodes[..] else { unreachable!() };
     assert_says(frozen, "create t/c", 0, "");
-    let mut worker = frozen.consumer("t", "c", 1);
-    frozen.post_ok("/channel/pause?topic=t&channel=c", b"");
+    let mut worker = frozen.consumer("t", "c", 0);
     eventually("it is stored", || frozen.post("/pub?topic=t", b"cancelled").status == 200);
-    frozen.wait_for_stat("t", "c", "depth", 1);
-    frozen.post_ok("/channel/unpause?topic=t&channel=c", b"");
-    let (id, ..) = worker.message();
-    worker.command(&format!("REQ {id} 2000"), None);
-    frozen.wait_for_stat("t", "c", "deferred_count", 1);
     frozen.freeze();
 
     eventually("the job is cancelled", || {
@@ -63,6 +54,7 @@ fn a_thawed_node_does_not_run_a_job_that_was_cancelled_meanwhile() {
             answer.status == 200 && answer.json()["count"] == 1
         })
     });
+    worker.command("RDY 1", None);
     frozen.thaw();
     eventually("it is back", || tool(other, "status").0 == Some(0));
     frozen.post_ok("/pub?topic=t", b"new");
@@ -89,7 +81,7 @@ fn a_forgotten_node_holds_its_old_replicas_back() {
     let returned = &cluster.nodes[dead];
     let _worker = returned.consumer("t", "c", 1);
     eventually("it says why", || returned.log().contains("the cluster had forgotten this node"));
-    for_a_while(DELAY, "the job does not run", || !has_delivered(returned));
+    for_a_while(Duration::from_secs(5), "the job does not run", || !has_delivered(returned));
 }
 
 #[test]

@@ -305,19 +305,12 @@ mod tests {
 
     use super::*;
     use crate::edge_tests::{
-        BY, NOW, channel, consumer, drain, open, publish, recover, topic_named,
+        BY, NOW, channel, consumer, drain, open, policy_for_all, publish, recover, topic_named,
     };
-    use crate::{Delivery, IdSource, Pattern, Policies, Policy, PullLimits, Rules, Wakes};
+    use crate::{Delivery, IdSource, Policies, PullLimits, Rules, Wakes};
 
     fn policies(max_attempts: u16) -> Arc<Policies> {
-        let any = || Pattern::new("*").expect("valid");
-        let rules = Rules { max_attempts: Some(max_attempts), ..Rules::default() };
-        Arc::new(Policies::new(vec![Policy {
-            topic: any(),
-            channel: Some(any()),
-            rules,
-            fields: Default::default(),
-        }]))
+        policy_for_all(Rules { max_attempts: Some(max_attempts), ..Rules::default() })
     }
 
     /// Pulls one message and requeues it. Returns `None` if there was none.

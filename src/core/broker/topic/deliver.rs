@@ -181,17 +181,11 @@ mod tests {
     use grapevine_storage::{Batch, CacheBudget, Log, LogOptions, MemoryDisk, Mode};
 
     use super::*;
-    use crate::{ConsumerSettings, IdSource, Locality, Settings, Signal};
+    use crate::edge_tests::settings;
+    use crate::{ConsumerSettings, IdSource, Locality};
 
     const BY: ConsumerId = ConsumerId(1);
     const NOW: Now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
-
-    struct Quiet;
-
-    impl Signal for Quiet {
-        fn wake(&self) {}
-        fn close(&self) {}
-    }
 
     fn topic_with_a_consumer(rdy: u64) -> Topic<MemoryDisk> {
         let options = LogOptions {
@@ -199,23 +193,14 @@ mod tests {
             segment_bytes_max: 1 << 20,
             cache: Arc::new(CacheBudget::new(1 << 20)),
         };
-        let settings = Settings {
-            mem_queue_size: 100,
-            msg_timeout_max: Duration::from_secs(900),
-            channel_consumers_max: 0,
-            latency_window: None,
-            clock_steps: Default::default(),
-            order: Default::default(),
-            hold: Default::default(),
-        };
         let log = Log::open(MemoryDisk::default(), options).expect("a memory disk opens").0;
         let name = TopicName::new("t").expect("valid");
-        let mut topic = Topic::new(name, log, Arc::new(settings));
+        let mut topic = Topic::new(name, log, settings(100));
         let channel = ChannelName::new("c").expect("valid");
         topic.create_channel(&channel, NOW, &mut Wakes::default());
         let consumer = ConsumerSettings {
             id: BY,
-            signal: Arc::new(Quiet),
+            signal: Arc::new(crate::edge_tests::Woken::default()),
             msg_timeout: Duration::from_secs(60),
             sample_rate: 0,
             locality: Locality::Global,

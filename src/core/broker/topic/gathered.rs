@@ -79,15 +79,15 @@ impl<D: Disk> Topic<D> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Arc;
 
     use grapevine_storage::{ChapterName, MemoryDisk, Ranges, Reader};
 
     use super::*;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, open, publish_at, topic_named,
+        BY, MINUTE, NOW, channel, consumer, drain, later, open, policy_for_all, publish_at,
+        topic_named,
     };
-    use crate::{IdSource, KnownChapter, Overflow, Pattern, Policy, Rules, Scope, Searched, Wakes};
+    use crate::{IdSource, KnownChapter, Overflow, Rules, Scope, Searched, Wakes};
 
     const BY_COUNT: Rules = Rules {
         max_messages: Some(4),
@@ -107,9 +107,7 @@ mod tests {
     const BY_BYTES: Rules = Rules { max_messages: None, max_bytes: Some(4 * 42), ..BY_COUNT };
 
     fn set_rules(topic: &mut Topic<MemoryDisk>, rules: Rules) {
-        let any = Pattern::new("*").expect("valid");
-        let policy = Policy { topic: any, channel: None, rules, fields: Default::default() };
-        topic.set_policies(&Arc::new(Policies::new(vec![policy])));
+        topic.set_policies(&policy_for_all(rules));
     }
 
     /// Publishes each number as many seconds after `NOW`, so that ids of all logs sort by it.

@@ -148,14 +148,16 @@ pub(crate) fn first_at<D: Disk>(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+
     use std::time::Duration;
 
     use grapevine_storage::{Batch, MemoryDisk};
 
     use super::*;
-    use crate::edge_tests::{BY, MINUTE, NOW, channel, consumer, later, publish, topic_named};
-    use crate::{Delivery, IdSource, Pattern, Policies, Policy, PullLimits, Rules, Wakes};
+    use crate::edge_tests::{
+        BY, MINUTE, NOW, channel, consumer, later, policy_for_all, publish, topic_named,
+    };
+    use crate::{Delivery, IdSource, PullLimits, Rules, Wakes};
 
     fn pull(topic: &mut Topic<MemoryDisk>) -> u64 {
         let mut got = 0;
@@ -205,13 +207,7 @@ mod tests {
     fn a_queue_is_full_while_the_refused_batch_does_not_fit() {
         let mut topic = topic_named("t", &MemoryDisk::default(), 100);
         let rules = Rules { max_bytes: Some(500), ..Rules::default() };
-        let policy = Policy {
-            topic: Pattern::new("*").expect("valid"),
-            channel: None,
-            rules,
-            fields: Default::default(),
-        };
-        topic.set_policies(&Arc::new(Policies::new(vec![policy])));
+        topic.set_policies(&policy_for_all(rules));
         let ids = IdSource::new(1, 0);
         publish(&mut topic, &ids, &[&"x".repeat(300)], 0);
         assert!(!topic.gauges(NOW)[0].is_full);

@@ -231,23 +231,20 @@ impl<D: Disk> TopicLog<D> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use grapevine_storage::MemoryDisk;
 
     use super::*;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, publish_at, topic_named,
+        BY, MINUTE, NOW, channel, consumer, drain, later, policy_for_all, publish_at, topic_named,
     };
-    use crate::{ClockStep, IdSource, Pattern, Policies, Policy, Rules};
+    use crate::{ClockStep, IdSource, Rules};
 
     /// A topic that keeps finished messages for ten minutes.
     fn topic_on(disk: &MemoryDisk) -> Topic<MemoryDisk> {
         let mut topic = topic_named("t", disk, 100);
         let rules = Rules { retention: Some(10 * MINUTE), ..Rules::default() };
-        let pattern = Pattern::new("*").expect("valid");
-        let policy = Policy { topic: pattern, channel: None, rules, fields: Default::default() };
-        topic.set_policies(&Arc::new(Policies::new(vec![policy])));
+        topic.set_policies(&policy_for_all(rules));
         channel(&mut topic, "c");
         consumer(&mut topic, "c", BY, 10);
         topic

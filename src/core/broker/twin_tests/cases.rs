@@ -88,9 +88,7 @@ fn a_seek_does_not_count_what_was_finished_elsewhere_before_its_target() {
 fn a_replay_at_a_home_begins_where_the_next_home_could_continue_it() {
     let mut home = successor_of(&mut with_messages(10));
     let rules = Rules { retention: Some(Duration::from_secs(3_600)), ..Rules::default() };
-    let topic = Pattern::new("*").expect("valid");
-    let policy = Policy { topic, channel: None, rules, fields: Default::default() };
-    home.node.lock().set_policies(&Arc::new(Policies::new(vec![policy])));
+    home.node.lock().set_policies(&policy_for_all(rules));
     assert_eq!(home.pull("c", 10).len(), 10);
     home.take(Step::Finish { channel: "c", pick: 0, count: 10 });
 

@@ -30,15 +30,8 @@ fn damage_first_message(twin: &Twin) -> (Span, Vec<u8>) {
 
 #[test]
 fn a_damaged_dead_letter_blocks_its_key_only_until_readers_skip_it() {
-    let policy = |channel: Option<&str>, rules| Policy {
-        topic: Pattern::new("*").expect("valid"),
-        channel: channel.map(|it| Pattern::new(it).expect("valid")),
-        rules,
-        fields: Default::default(),
-    };
     let rules = Rules { in_order: Some(true), max_attempts: Some(1), ..Rules::default() };
-    let policies = Arc::new(Policies::new(vec![policy(Some("c"), rules)]));
-    let mut twin = Twin::new(Node::new(true, &policies), NOW);
+    let mut twin = Twin::new(Node::new(true, &policy_for_all(rules)), NOW);
     twin.take(Step::Create("c"));
     twin.take(Step::Publish { count: 2, delay_ms: 0 });
     assert_eq!(numbers(&twin.pull("c", 9)), [0]);

@@ -10,9 +10,7 @@ use crate::{JobAction, JobChange, JobFilter, LateChannel, Moving, PublishError};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn node_with(rules: Rules, has_replicas: bool) -> Node {
-    let topic = Pattern::new("*").unwrap();
-    let policy = Policy { topic, channel: None, rules, fields: Default::default() };
-    let node = Node::new(has_replicas, &Arc::new(Policies::new(vec![policy])));
+    let node = Node::new(has_replicas, &policy_for_all(rules));
     channel(&mut node.lock(), "c");
     node
 }

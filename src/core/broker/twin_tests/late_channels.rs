@@ -103,9 +103,7 @@ fn a_late_channel_that_turns_out_to_be_older_gets_the_earlier_messages_once() {
 #[test]
 fn what_a_late_channel_has_missed_expires_here_and_at_the_next_primary() {
     let rules = Rules { message_ttl: Some(10 * MINUTE), ..Rules::default() };
-    let topic = Pattern::new("*").unwrap();
-    let policy = Policy { topic, channel: None, rules, fields: Default::default() };
-    let mut node = Node::new(true, &Arc::new(Policies::new(vec![policy])));
+    let mut node = Node::new(true, &policy_for_all(rules));
     channel(&mut node.lock(), "slow");
     publish(&mut node, "old", NOW);
     publish(&mut node, "young", later(NOW, 5 * MINUTE));

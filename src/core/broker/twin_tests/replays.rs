@@ -11,9 +11,7 @@ fn retained() -> Rules {
 
 /// A node with the messages from 0 up to `count`, one each second. They all wait.
 fn with_a_past(rules: Rules, count: u64) -> Twin {
-    let topic = Pattern::new("*").unwrap();
-    let policy = Policy { topic, channel: None, rules, fields: Default::default() };
-    let mut twin = Twin::new(Node::new(true, &Arc::new(Policies::new(vec![policy]))), NOW);
+    let mut twin = Twin::new(Node::new(true, &policy_for_all(rules)), NOW);
     twin.take(Step::Create("c"));
     for _ in 0..count {
         twin.publish(1, 0);
@@ -32,7 +30,7 @@ fn second(number: u64) -> Target {
     Target::Time(later(NOW, Duration::from_secs(number)).wall)
 }
 
-fn go_to(twin: &Twin, target: Target, drops: bool) -> Moved {
+fn seek_to(twin: &Twin, target: Target, drops: bool) -> Moved {
     seek(&mut twin.node.lock(), Seek::new(target, drops), twin.now)
 }
 
@@ -52,7 +50,7 @@ fn a_channel_gets_what_it_has_finished_from_the_target_on_and_nothing_else() {
         (Target::Id(u64::MAX), 100),
         (Target::Newest, 100),
     ] {
-        assert_eq!(go_to(&twin, target, true).again, 100 - first, "{target:?}");
+        assert_eq!(seek_to(&twin, target, true).again, 100 - first, "{target:?}");
         assert_eq!(finish_all(&mut twin), Vec::from_iter(first..100), "{target:?}");
     }
     assert_eq!(twin.node.lock().preview("d", &Seek::new(Target::Oldest, false)), None);
@@ -62,7 +60,7 @@ fn a_channel_gets_what_it_has_finished_from_the_target_on_and_nothing_else() {
 fn nothing_is_replayed_without_a_retention() {
     let mut twin = with_a_past(Rules::default(), 10);
     finish_all(&mut twin);
-    assert_eq!(go_to(&twin, Target::Oldest, false), Moved::default());
+    assert_eq!(seek_to(&twin, Target::Oldest, false), Moved::default());
     assert_eq!(finish_all(&mut twin), [0; 0]);
 }
 
@@ -73,7 +71,7 @@ fn running_jobs_go_on_and_failed_ones_keep_their_attempts_and_their_delay() {
     twin.take(Step::Requeue { channel: "c", pick: 0, delay_ms: 60_000 });
     twin.take(Step::Finish { channel: "c", pick: 1, count: 8 });
 
-    assert_eq!(go_to(&twin, Target::Oldest, false), Moved { again: 8, dropped: 0, waiting: 10 });
+    assert_eq!(seek_to(&twin, Target::Oldest, false), Moved { again: 8, dropped: 0, waiting: 10 });
     let running = twin.pending["c"][&1];
     assert!(twin.node.lock().finish("c", BY, running, twin.now).is_ok());
     assert_eq!(finish_all(&mut twin), Vec::from_iter(2..10));
@@ -85,7 +83,7 @@ fn running_jobs_go_on_and_failed_ones_keep_their_attempts_and_their_delay() {
 fn a_replay_goes_on_after_a_restart_and_at_the_next_primary() {
     let mut twin = with_a_past(retained(), 10);
     finish_all(&mut twin);
-    go_to(&twin, second(2), false);
+    seek_to(&twin, second(2), false);
     twin.pull("c", 3);
     twin.take(Step::Finish { channel: "c", pick: 0, count: 3 });
 
@@ -103,7 +101,7 @@ fn a_deferred_publish_that_was_finished_ahead_of_the_channel_comes_again() {
     assert_eq!(numbers(&twin.pull("c", 2)), [0, 2]);
     twin.take(Step::Finish { channel: "c", pick: 0, count: 2 });
 
-    go_to(&twin, second(1), false);
+    seek_to(&twin, second(1), false);
     assert_eq!(BTreeSet::from_iter(finish_all(&mut twin)), [1, 2].into());
 }
 
@@ -117,7 +115,7 @@ fn no_limit_counts_or_drops_a_replay() {
             twin.publish(5, 0);
             finish_all(&mut twin);
         }
-        go_to(&twin, Target::Oldest, false);
+        seek_to(&twin, Target::Oldest, false);
         twin.publish(5, 0);
         twin.take(Step::Pass { ms: 20 * 60_000 });
         assert_eq!(finish_all(&mut twin), Vec::from_iter(0..20), "only the new ones expire");
@@ -132,7 +130,7 @@ fn unfinished_messages_go_only_on_request_and_are_counted() {
     for (index, drops, (again, dropped, waiting)) in
         [(50, false, (0, 0, 92)), (5, false, (5, 0, 97)), (50, true, (0, 47, 50))]
     {
-        assert_eq!(go_to(&twin, second(index), drops), Moved { again, dropped, waiting });
+        assert_eq!(seek_to(&twin, second(index), drops), Moved { again, dropped, waiting });
     }
     assert_eq!(numbers(&twin.pull("c", 100)), Vec::from_iter(50..100));
 }

@@ -33,8 +33,7 @@ fn member(node: NodeId) -> Member {
 /// The first output, apart from the frame with which each stream begins.
 fn first_after_hello(core: &mut Replicator) -> Option<Output> {
     assert!(matches!(core.poll().map(Output::into_work), Some(Output::Send { .. })));
-    std::iter::from_fn(|| core.poll().map(Output::into_work))
-        .find(|output| !matches!(output, Output::Send { .. }))
+    work_of(core).find(|output| !matches!(output, Output::Send { .. }))
 }
 
 /// Two nodes with a stream. One writes a chapter, the other keeps a replica.
@@ -134,6 +133,11 @@ impl Pair {
     }
 }
 
+/// Takes the outputs of a node.
+fn work_of(core: &mut Replicator) -> impl Iterator<Item = Output> {
+    std::iter::from_fn(|| core.poll().map(Output::into_work))
+}
+
 #[test]
 fn a_write_that_fails_is_no_reason_to_leave_a_hole() {
     let mut pair = Pair::new();
@@ -169,7 +173,7 @@ fn no_record_counts_while_the_state_of_its_replica_cannot_be_saved() {
     assert_eq!(pair.records_at_replica(), Some(0));
 
     pair.replica.handle(NOW + Duration::from_secs(1), Input::Wake);
-    let mut outputs = std::iter::from_fn(|| pair.replica.poll().map(Output::into_work));
+    let mut outputs = work_of(&mut pair.replica);
     assert!(outputs.any(|output| matches!(output, Output::Save { is_durable: true, .. })));
 }
 
@@ -182,13 +186,10 @@ fn a_publisher_without_any_replica_is_refused() {
     pair.writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(1) });
     pair.writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
     pair.writer.handle(NOW + Duration::from_secs(2), Input::StreamLost(REPLICA));
-    let acknowledged =
-        std::iter::from_fn(|| pair.writer.poll().map(Output::into_work)).find_map(|output| {
-            match output {
-                Output::Acknowledge { replicas, .. } => Some(replicas),
-                _ => None,
-            }
-        });
+    let acknowledged = work_of(&mut pair.writer).find_map(|output| match output {
+        Output::Acknowledge { replicas, .. } => Some(replicas),
+        _ => None,
+    });
     assert_eq!(acknowledged, Some(0));
 }
 
@@ -197,8 +198,7 @@ fn a_chapter_that_could_not_be_delivered_is_delivered_later() {
     let mut pair = Pair::with_records(3);
     let delivers = |core: &mut Replicator, at: Moment| {
         core.handle(at, Input::Wake);
-        std::iter::from_fn(|| core.poll().map(Output::into_work))
-            .any(|output| matches!(output, Output::StartDelivery { .. }))
+        work_of(core).any(|output| matches!(output, Output::StartDelivery { .. }))
     };
     pair.replica.handle(NOW, Input::StreamLost(WRITER));
     pair.replica.handle(NOW, Input::Members(Vec::new()));
@@ -220,9 +220,7 @@ fn records_that_were_refused_are_not_sent_again_at_once() {
     pair.has_written(0, false);
     assert_eq!(pair.writes_of_replica(), []);
     let reads = |core: &mut Replicator| {
-        std::iter::from_fn(|| core.poll().map(Output::into_work))
-            .filter(|it| matches!(it, Output::Read { .. }))
-            .count()
+        work_of(core).filter(|it| matches!(it, Output::Read { .. })).count()
     };
     assert_eq!(reads(&mut pair.writer), 0, "or two nodes would do nothing else");
     pair.writer.handle(NOW + Duration::from_secs(1), Input::Wake);
@@ -233,9 +231,7 @@ fn records_that_were_refused_are_not_sent_again_at_once() {
 fn a_read_that_gave_nothing_is_not_repeated_at_once() {
     let Pair { mut writer, chapter, .. } = Pair::new();
     let reads = |core: &mut Replicator| {
-        std::iter::from_fn(|| core.poll().map(Output::into_work))
-            .filter(|it| matches!(it, Output::Read { .. }))
-            .count()
+        work_of(core).filter(|it| matches!(it, Output::Read { .. })).count()
     };
     writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(3) });
     assert_eq!(reads(&mut writer), 1);
@@ -256,7 +252,7 @@ fn the_chapters_of_a_host_without_power_fail_over_although_its_stream_looks_open
     let mut seen = Vec::new();
     for second in 0..30 {
         pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
-        for output in std::iter::from_fn(|| pair.replica.poll().map(Output::into_work)) {
+        for output in work_of(&mut pair.replica) {
             match output {
                 Output::HangUp(node) => seen.push((second, node)),
                 Output::StartDelivery { .. } => seen.push((second, REPLICA)),
@@ -282,8 +278,7 @@ fn a_stale_replica_is_delivered_only_if_an_operator_says_so() {
     core.handle(NOW, Input::Members(Vec::new()));
     let delivers = |core: &mut Replicator, second: u64| {
         core.handle(NOW + Duration::from_secs(second), Input::Wake);
-        std::iter::from_fn(|| core.poll().map(Output::into_work))
-            .any(|output| matches!(output, Output::StartDelivery { .. }))
+        work_of(core).any(|output| matches!(output, Output::StartDelivery { .. }))
     };
     assert!((0..100).all(|second| !delivers(&mut core, second)));
     assert!(core.report()[0].is_stale);
@@ -305,7 +300,7 @@ fn a_stale_replica_is_not_copied_to_a_primary_that_has_forgotten_its_chapter() {
         pair.replica.handle(NOW + Duration::from_secs(1), Input::Wake);
         pair.exchange_frames();
 
-        let mut outputs = std::iter::from_fn(|| pair.replica.poll().map(Output::into_work));
+        let mut outputs = work_of(&mut pair.replica);
         assert_eq!(outputs.any(|output| matches!(output, Output::Read { .. })), !is_stale);
     }
 }
@@ -323,8 +318,7 @@ fn a_writer_does_not_deliver_what_it_has_handed_over_without_replicas_before_its
         core.handle(NOW, Input::Members(Vec::new()));
         let delivers = |core: &mut Replicator, second: u64| {
             core.handle(NOW + Duration::from_secs(second), Input::Wake);
-            std::iter::from_fn(|| core.poll().map(Output::into_work))
-                .any(|it| matches!(it, Output::StartDelivery { .. }))
+            work_of(core).any(|it| matches!(it, Output::StartDelivery { .. }))
         };
         assert_eq!((0..100).any(|second| delivers(&mut core, second)), is_delivered);
         if !is_delivered {
@@ -352,11 +346,9 @@ fn the_next_primary_knows_the_attempts_of_messages() {
     pair.replica.handle(NOW, Input::Members(Vec::new()));
     let delivered = (0..60).find_map(|second| {
         pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
-        std::iter::from_fn(|| pair.replica.poll().map(Output::into_work)).find_map(|output| {
-            match output {
-                Output::StartDelivery { prior_attempts, .. } => Some(prior_attempts),
-                _ => None,
-            }
+        work_of(&mut pair.replica).find_map(|output| match output {
+            Output::StartDelivery { prior_attempts, .. } => Some(prior_attempts),
+            _ => None,
         })
     });
     assert_eq!(delivered.unwrap()[&channel][&1].due, 1_000);
@@ -364,7 +356,7 @@ fn the_next_primary_knows_the_attempts_of_messages() {
 
 /// The frames that a node sends next.
 fn frames_of(core: &mut Replicator) -> Vec<Vec<u8>> {
-    let outputs = std::iter::from_fn(|| core.poll().map(Output::into_work));
+    let outputs = work_of(core);
     let frames = outputs.filter_map(|output| match output {
         Output::Send { frame, .. } => Some(frame),
         _ => None,
@@ -650,8 +642,7 @@ fn a_replica_stays_while_only_it_knows_what_is_finished() {
         finish(&mut pair.replica, &pair.chapter, 0..1);
         pair.writer.send_status(NOW, REPLICA, &pair.chapter, StatusKind::Drop);
         pair.append(3);
-        !std::iter::from_fn(|| pair.replica.poll().map(Output::into_work))
-            .any(|it| matches!(it, Output::Remove(_)))
+        !work_of(&mut pair.replica).any(|it| matches!(it, Output::Remove(_)))
     };
     check(rule_holds, Mutant::DropsReplicaAheadOfPrimary);
 }
@@ -662,8 +653,7 @@ fn an_unfinished_replica_stays_when_its_primary_has_none() {
         let mut pair = Pair::with_records(3);
         pair.writer.send(REPLICA, &pair.chapter, Payload::NoReplica);
         pair.append(3);
-        !std::iter::from_fn(|| pair.replica.poll().map(Output::into_work))
-            .any(|it| matches!(it, Output::Remove(_)))
+        !work_of(&mut pair.replica).any(|it| matches!(it, Output::Remove(_)))
     };
     check(rule_holds, Mutant::DropsReplicaPrimaryLacks);
 }
@@ -677,8 +667,7 @@ fn an_outdated_primary_cannot_have_a_replica_dropped() {
         pair.replica.apply_updates(NOW, &pair.chapter, &newer, None);
         pair.writer.send_status(NOW, REPLICA, &pair.chapter, StatusKind::Drop);
         pair.append(3);
-        !std::iter::from_fn(|| pair.replica.poll().map(Output::into_work))
-            .any(|it| matches!(it, Output::Remove(_)))
+        !work_of(&mut pair.replica).any(|it| matches!(it, Output::Remove(_)))
     };
     check(rule_holds, Mutant::ObeysAnyDropRequest);
 }
@@ -691,8 +680,7 @@ fn a_chapter_is_not_handed_over_to_an_incomplete_replica() {
         pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(5) });
         pair.writer.handle(NOW, Input::Leaving(crate::Leaving::Stops));
         pair.writer.handle(NOW, Input::Wake);
-        !std::iter::from_fn(|| pair.writer.poll().map(Output::into_work))
-            .any(|it| matches!(it, Output::Suspend(_)))
+        !work_of(&mut pair.writer).any(|it| matches!(it, Output::Suspend(_)))
     };
     check(rule_holds, Mutant::CountsIncompleteReplicas);
 }
@@ -735,33 +723,31 @@ fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
 
 #[test]
 fn a_node_needs_its_replica_while_records_from_it_are_on_their_way() {
-    let rule_holds =
-        || {
-            let mut pair = Pair::new();
-            pair.append(3); // the in-sync replica answers nothing yet
-            finish(&mut pair.writer, &pair.chapter, 0..3);
-            pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(3) });
-            pair.append(3);
-            let asker = NodeId(3);
-            pair.writer.handle(NOW, Input::StreamOpened { node: asker, epoch: 1 });
-            let payload =
-                Payload::Status { kind: StatusKind::Ask, end: cursor(0).into(), finished_mark: 0 };
-            let bytes = Frame::new(0, &pair.chapter, payload).encode();
-            pair.writer.handle(NOW, Input::Frame { from: asker, bytes: &bytes });
-            let answers = std::iter::from_fn(|| pair.writer.poll().map(Output::into_work))
-                .filter_map(|output| match output {
-                    Output::Send { to, frame } if to == asker => {
-                        match Frame::decode(&frame).unwrap().payload {
-                            Payload::Status { kind: StatusKind::Answer, finished_mark, .. } => {
-                                Some(finished_mark)
-                            }
-                            _ => None,
-                        }
+    let rule_holds = || {
+        let mut pair = Pair::new();
+        pair.append(3); // the in-sync replica answers nothing yet
+        finish(&mut pair.writer, &pair.chapter, 0..3);
+        pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(3) });
+        pair.append(3);
+        let asker = NodeId(3);
+        pair.writer.handle(NOW, Input::StreamOpened { node: asker, epoch: 1 });
+        let payload =
+            Payload::Status { kind: StatusKind::Ask, end: cursor(0).into(), finished_mark: 0 };
+        let bytes = Frame::new(0, &pair.chapter, payload).encode();
+        pair.writer.handle(NOW, Input::Frame { from: asker, bytes: &bytes });
+        let answers = work_of(&mut pair.writer).filter_map(|output| match output {
+            Output::Send { to, frame } if to == asker => {
+                match Frame::decode(&frame).unwrap().payload {
+                    Payload::Status { kind: StatusKind::Answer, finished_mark, .. } => {
+                        Some(finished_mark)
                     }
                     _ => None,
-                });
-            answers.last().expect("an answer") == 0
-        };
+                }
+            }
+            _ => None,
+        });
+        answers.last().expect("an answer") == 0
+    };
     check(rule_holds, Mutant::ReleasesWhileShipping);
 }
 
@@ -936,8 +922,7 @@ fn suspects_a_snapshot(term: u32, replica_end: u64, finished_end: u64) -> bool {
         let bytes = Frame::new(0, &pair.chapter, payload).encode();
         pair.writer.handle(NOW, Input::Frame { from: REPLICA, bytes: &bytes });
     }
-    std::iter::from_fn(|| pair.writer.poll().map(Output::into_work))
-        .any(|output| matches!(output, Output::Salvage(_)))
+    work_of(&mut pair.writer).any(|output| matches!(output, Output::Salvage(_)))
 }
 
 #[test]

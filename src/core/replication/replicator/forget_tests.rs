@@ -72,11 +72,11 @@ fn forgotten_nodes_shrink_the_cluster_but_never_to_one_node() {
         run(&mut nodes, 8);
         assert_eq!((absent_at(&nodes, 0), nodes.core(0).cluster_size()), (vec![], size));
     }
-    assert_eq!(nodes.begin_safely(), None);
+    assert_eq!(nodes.try_to_begin("t", 2), None);
     for forgotten in nodes.core(0).forgotten_nodes(nodes.now()) {
         nodes.forget(forgotten.node);
     }
-    assert!(nodes.begin_safely().is_some());
+    assert!(nodes.try_to_begin("t", 2).is_some());
 }
 
 #[test]

@@ -15,7 +15,6 @@ use super::replica::{Admission, FinishedMark, Replica, Role};
 use super::replicate::SPAN_BYTES_MAX;
 use super::stream::{Run, Stream};
 use crate::chapter::{Chapter, ChapterState};
-use crate::cluster_settings::{Aspect, Entry, Queue, REPLICAS_MAX, Value, node_request_of};
 use crate::events::Output;
 use crate::frame::{
     Frame, FrameError, Notice, Payload, REVISION_MIN, StatePart, StatusKind, Updates, span,
@@ -220,9 +219,7 @@ impl Replicator {
             Payload::BareAttempts { channel, prior_attempts } => {
                 self.receive_bare_attempts(from, &chapter, channel, prior_attempts)?
             }
-            Payload::Setting { .. }
-            | Payload::FactorSetting { .. }
-            | Payload::Home(_)
+            Payload::Home(_)
             | Payload::DedupIds { .. }
             | Payload::Retries { .. }
             | Payload::Leases { .. }
@@ -231,12 +228,16 @@ impl Replicator {
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
             Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
 
-            Payload::LastRecord { .. }
-            | Payload::Diverged
-            | Payload::Fetch { .. }
-            | Payload::Missing { .. } => self.handle_damage_payload(now, from, chapter, &payload),
+            Payload::LastRecord { at, checksum } => {
+                self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
+            }
             Payload::SaveRequest(request) => self.receive_save_request(from, &chapter, request),
             Payload::SaveAnswer(answer) => self.receive_save_answer(from, &chapter, answer),
+            Payload::Diverged => self.diverge(now, &chapter, None),
+            Payload::Fetch { first, end } => {
+                self.receive_fetch(from, chapter, first.into()..end.into())
+            }
+            Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
             Payload::Bundle(_) | Payload::Unused | Payload::Removed => {
                 return Err(FrameError::OutOfSequence);
@@ -244,27 +245,6 @@ impl Replicator {
             about_nodes => self.handle_node_payload(now, from, about_nodes)?,
         }
         Ok(())
-    }
-
-    /// Handles a frame about replicas that differ or are damaged.
-    fn handle_damage_payload(
-        &mut self,
-        now: Moment,
-        from: NodeId,
-        chapter: Chapter,
-        payload: &Payload<'_>,
-    ) {
-        match *payload {
-            Payload::LastRecord { at, checksum } => {
-                self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
-            }
-            Payload::Diverged => self.diverge(now, &chapter, None),
-            Payload::Fetch { first, end } => {
-                self.receive_fetch(from, chapter, first.into()..end.into())
-            }
-            Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
-            _ => unreachable!("the caller handles all other frames"),
-        }
     }
 
     /// Handles a frame about its sender, or about other nodes.
@@ -286,6 +266,7 @@ impl Replicator {
             Payload::Forgotten => self.receive_forgotten(now, from),
             Payload::HasLeft => self.stream_of_frame(from).has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
+            Payload::Setting { .. } | Payload::FactorSetting { .. } => {}
             _ => unreachable!("the caller handles frames about chapters and topics"),
         }
         Ok(())
@@ -305,18 +286,6 @@ impl Replicator {
         payload: Payload<'_>,
     ) -> Result<(), FrameError> {
         match payload {
-            Payload::Setting { at, node, subject, is_paused } => {
-                let (subject, value) =
-                    node_request_of(topic, subject, is_paused).ok_or(FrameError::Name)?;
-                self.receive_setting(now, subject, &Entry::new(at, node, value));
-            }
-            Payload::FactorSetting { factor, .. } if factor > REPLICAS_MAX => {
-                return Err(FrameError::TooLong);
-            }
-            Payload::FactorSetting { at, node, factor } => {
-                let subject = Queue::new(topic, None).subject(Aspect::Factor);
-                self.receive_setting(now, subject, &Entry::new(at, node, Value::Factor(factor)));
-            }
             Payload::Home(status) => self.receive_home_status(now, from, &topic, status)?,
             Payload::DedupIds { oldest, youngest, bytes } => {
                 let ids = DedupIds::decode(oldest, youngest, bytes)?;

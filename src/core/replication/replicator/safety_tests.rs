@@ -22,15 +22,15 @@ fn cluster(count: usize) -> Nodes {
 #[test]
 fn a_node_is_alone_only_once_gossip_knows_that_there_is_no_cluster() {
     let mut nodes = Nodes::new(1, config());
-    assert_eq!(nodes.begin_safely(), None);
+    assert_eq!(nodes.try_to_begin("t", 2), None);
     nodes.find_cluster(0);
-    assert!(nodes.begin_safely().is_some());
+    assert!(nodes.try_to_begin("t", 2).is_some());
 }
 
 #[test]
 fn the_backlog_of_a_single_node_lacks_nothing_and_gets_replicas_when_another_one_joins() {
     let mut nodes = cluster(1);
-    let chapter = nodes.begin_safely().unwrap();
+    let chapter = nodes.try_to_begin("t", 2).unwrap();
     nodes.append(&chapter);
     assert_eq!(nodes.acknowledgements(), [2]);
     assert_eq!(nodes.core(0).under_replicated_messages(), 0);
@@ -48,22 +48,22 @@ fn no_crash_and_no_restart_lets_a_node_acknowledge_alone_but_forgetting_the_othe
     nodes.kill(1);
     nodes.kill(2);
     nodes.run(2 * config().forget_after);
-    assert_eq!(nodes.begin_safely(), None);
+    assert_eq!(nodes.try_to_begin("t", 2), None);
     nodes.kill(0);
     nodes.start(0);
     nodes.find_cluster(0);
-    assert_eq!(nodes.begin_safely(), None);
+    assert_eq!(nodes.try_to_begin("t", 2), None);
     nodes.forget(NodeId(1));
-    assert_eq!(nodes.begin_safely(), None);
+    assert_eq!(nodes.try_to_begin("t", 2), None);
     nodes.forget(NodeId(2));
-    assert!(nodes.begin_safely().is_some());
+    assert!(nodes.try_to_begin("t", 2).is_some());
 }
 
 #[test]
 fn a_node_that_drains_still_counts_so_the_other_one_does_not_acknowledge_alone() {
     let mut nodes = cluster(2);
     nodes.drain(1);
-    assert_eq!(nodes.begin_safely(), None);
+    assert_eq!(nodes.try_to_begin("t", 2), None);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn the_crash_of_a_drained_node_does_not_let_the_last_one_acknowledge_alone() {
             nodes.kill(index);
         }
         nodes.run(SECOND);
-        assert_eq!(nodes.begin_safely(), None);
+        assert_eq!(nodes.try_to_begin("t", 2), None);
         assert_eq!(nodes.core(0).absent_nodes(nodes.now()).len(), count - 1);
     }
 }
@@ -88,7 +88,7 @@ fn the_crash_of_a_drained_node_does_not_let_the_last_one_acknowledge_alone() {
 #[test]
 fn the_messages_of_a_lost_primary_count_as_being_on_one_disk() {
     let mut nodes = cluster(2);
-    let chapter = nodes.begin_safely().unwrap();
+    let chapter = nodes.try_to_begin("t", 2).unwrap();
     nodes.append(&chapter);
     assert_eq!(nodes.core(1).messages_awaiting_failover_only_here(), 0);
     nodes.kill(0);
@@ -99,7 +99,7 @@ fn the_messages_of_a_lost_primary_count_as_being_on_one_disk() {
 fn a_publish_whose_replica_is_lost_gets_another_one_if_a_node_is_left() {
     for (count, replicas) in [(3, 2), (2, 1)] {
         let mut nodes = cluster(count);
-        let chapter = nodes.begin_safely().unwrap();
+        let chapter = nodes.try_to_begin("t", 2).unwrap();
         nodes.append(&chapter);
         let lost = (1..count).find(|it| nodes.disk(*it, &chapter).is_some()).unwrap();
         nodes.hold_frames(lost, |nodes| nodes.append(&chapter));
@@ -112,7 +112,7 @@ fn a_publish_whose_replica_is_lost_gets_another_one_if_a_node_is_left() {
 #[test]
 fn a_publish_gets_another_replica_if_finished_messages_fill_the_stream_to_a_frozen_node() {
     let mut nodes = cluster(3);
-    let [quick, slow] = [(); 2].map(|()| nodes.begin_safely().unwrap());
+    let [quick, slow] = [(); 2].map(|()| nodes.try_to_begin("t", 2).unwrap());
     nodes.append(&slow);
     let frozen = (1..3).find(|it| nodes.disk(*it, &slow).is_some()).unwrap();
     nodes.hold_frames(frozen, |nodes| {
@@ -133,7 +133,7 @@ fn a_publish_waits_for_a_late_replica_also_while_its_home_is_about_to_move() {
     let mut nodes = cluster(2);
     nodes.set_home_policy(&[0]);
     nodes.set_home_policy(&[1]);
-    let chapter = nodes.begin_safely().unwrap();
+    let chapter = nodes.try_to_begin("t", 2).unwrap();
     nodes.append(&chapter);
     nodes.hold_messages(0);
     nodes.leave_homes(0);

@@ -318,17 +318,15 @@ impl Nodes {
 
     /// Node 0 begins a chapter with two replicas, in a topic of its own.
     pub(crate) fn begin(&mut self, topic: &str) -> Chapter {
+        self.try_to_begin(topic, 1).unwrap()
+    }
+
+    /// The same, unless fewer than `min` nodes are there.
+    pub(crate) fn try_to_begin(&mut self, topic: &str, min: u8) -> Option<Chapter> {
         let topic = TopicName::new(topic).unwrap();
-        let channels = BTreeSet::from([channel()]);
         let core = self.nodes[0].core.as_mut().unwrap();
-        core.begin(
-            self.now,
-            &topic,
-            Reader::all_of(&channels),
-            false,
-            ReplicaTarget { factor: 2, min: 1 },
-        )
-        .unwrap()
+        let target = ReplicaTarget { factor: 2, min };
+        core.begin(self.now, &topic, Reader::all_of(&[channel()]), false, target).ok()
     }
 
     /// Node 0 adds a message to an open chapter, and all nodes do what follows from it.
@@ -340,21 +338,6 @@ impl Nodes {
         let end = log.end();
         self.tell(0, Input::Appended { chapter, end });
         self.work();
-    }
-
-    /// Node 0 begins a chapter that needs two replicas, unless too few nodes are there.
-    pub(crate) fn begin_safely(&mut self) -> Option<Chapter> {
-        let topic = TopicName::new("t").unwrap();
-        let channels = BTreeSet::from([channel()]);
-        let core = self.nodes[0].core.as_mut().unwrap();
-        core.begin(
-            self.now,
-            &topic,
-            Reader::all_of(&channels),
-            false,
-            ReplicaTarget { factor: 2, min: 2 },
-        )
-        .ok()
     }
 
     /// Tells a node that gossip has found its cluster.
