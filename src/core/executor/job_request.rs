@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_broker::{JobAction, JobChange, MessageState, Role};
 use grapevine_protocol::{MessageId, Moment, TopicName};
-use grapevine_replication::{Confirmation, Confirmed, Primaries};
+use grapevine_replication::{Chapter, Confirmation, Confirmed, Output, Primaries};
 use grapevine_storage::ChapterName;
 use tracing::{info, warn};
 
@@ -101,6 +101,13 @@ impl<H: Host> Executor<'_, H> {
             return Err(io::Error::other("cannot write the journal"));
         }
         topic.stored().sync_all(&owner)?;
+        // An attempt in the journal has no version, so an older one in this file would win.
+        for &name in request.change.changed_chapters() {
+            let chapter = Chapter::of(topic.name(), name);
+            let is_durable = self.host().is_fsync();
+            self.queue_bookkeeping(Output::SaveProgress { chapter: chapter.clone(), is_durable });
+            self.finish_bookkeeping(&chapter);
+        }
 
         let wait = if request.has_cancelled() { CANCELLATION_WAIT_MAX } else { WAIT_MAX };
         request.deadline = Some(self.host().now().mono + wait);

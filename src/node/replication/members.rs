@@ -60,6 +60,9 @@ pub(crate) fn poll(registry: &Arc<Registry>) {
     });
     let members = members.collect();
     replication.submit(registry.clock().moment(), Input::Members(members));
+    if !replication.lock().core.has_few_partners() {
+        replication.need_lease();
+    }
     let announced = registry.cluster().handle().absences(|it| Vec::from_iter(it.announced()));
     replication.lock().core.note_forget_after(announced);
     for node in registry.cluster().handle().crashed_members() {

@@ -147,3 +147,21 @@ fn a_job_with_the_id_of_an_earlier_policy_is_not_called_unknown() {
     eventually("the request has an answer", || cancel(&cluster.nodes[0]) != 503);
     assert_eq!(cancel(&cluster.nodes[0]), 409);
 }
+
+#[test]
+fn a_confirmed_retry_outlasts_a_kill() {
+    let mut cluster = cluster_with_job(1, "once = '1h'");
+    let node = &mut cluster.nodes[0];
+    let mut worker = node.consumer("t", "c", 1);
+    let (id, ..) = worker.message();
+    worker.command(&format!("REQ {id} 3000000"), None);
+    node.wait_for_stat("t", "c", "deferred_count", 1);
+    // The stop saves the delay.
+    node.restart();
+    node.wait_for_stat("t", "c", "deferred_count", 1);
+
+    assert_says(node, "retry -yes t/c", 0, "1 job");
+    node.kill();
+    node.launch();
+    node.wait_for_stat("t", "c", "depth", 1);
+}

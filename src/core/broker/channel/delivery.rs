@@ -10,7 +10,6 @@ use super::Channel;
 use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
-use crate::dead_cause::{DeadCause, DeadReason};
 use crate::disk_reads::DiskReads;
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::key_check::KeyCheck;
@@ -607,7 +606,7 @@ impl Filling<'_> {
             return channel.defer_duplicate_id(pending, self.now);
         }
         if let Some(record) = record.filter(|record| self.has_expired(&pending, record)) {
-            return self.end_expired(channel, pending, record);
+            return channel.end_expired(pending, is_returned(record), self.handling, self.now);
         }
 
         channel.counters.deliveries[self.consumer.locality() as usize] += 1;
@@ -625,19 +624,6 @@ impl Filling<'_> {
     fn has_expired(&self, pending: &PendingMessage, record: &Record<'_>) -> bool {
         mutant!(TtlSparesFailedJobs && pending.has_run(), return false);
         self.cut.has_expired(record)
-    }
-
-    /// Drops a message that is too old, unless an operator should see it among the dead letters.
-    #[cold]
-    fn end_expired(&self, channel: &mut Channel, pending: PendingMessage, record: &Record<'_>) {
-        mutant!(DropsExpiredFailedJob, return channel.drop_expired(&pending));
-        if self.handling.withholds_expired && pending.log_id.is_chapter() {
-            channel.withhold(pending, self.now);
-        } else if (pending.has_run() || is_returned(record)) && !self.handling.is_dead_topic {
-            channel.set_aside(pending, DeadCause::new(DeadReason::Expired, ""));
-        } else {
-            channel.drop_expired(&pending);
-        }
     }
 
     fn redeliver<D: Disk>(

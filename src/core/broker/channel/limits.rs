@@ -1,6 +1,6 @@
-//! Drops the messages of a channel that have not run, if they are beyond its limits or too old.
+//! Ends the messages of a channel that are beyond its limits, or too old.
 //!
-//! That frees their space. The age of all others is judged when they are to be delivered.
+//! The sweeps only free their space. Each delivery judges the age of its message once more.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use grapevine_storage::{Disk, Log, LogId, Record};
 
-use super::Channel;
+use super::{Channel, Handling};
 use crate::Rules;
 use crate::clock::{ClockSteps, Now};
 use crate::cursor::ChannelCursor;
+use crate::dead_cause::{DeadCause, DeadReason};
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_queues::KeyQueues;
 use crate::limits::{Cut, Head, Waiting};
@@ -113,13 +114,12 @@ impl Channel {
         self.count_behind();
     }
 
-    /// Drops the delayed messages that have become due, and have expired since. Without `may_drop`
-    /// it withholds those with replicas.
+    /// Ends the messages that have become due, and have expired before a consumer has asked.
     pub(crate) fn sweep_ready<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
+        handling: Handling,
         (now, steps): (Now, &ClockSteps),
-        may_drop: bool,
         bytes_left: &mut usize,
     ) {
         let cut = Cut::by_age(self.rules, now, steps);
@@ -127,24 +127,36 @@ impl Channel {
             && let Some(first) = self.pending.first_ready()
             && !self.cursors.never_expires(first)
             && !self.cursors.is_handed_over(first.log_id)
-            && is_dropped(first, logs, &cut)
+            && !self.is_elsewhere(first)
+            && let Some(is_returned) = is_expired_letter(first, logs, &cut)
             && let Some(pending) = self.pending.take_ready()
         {
             *bytes_left = bytes_left.saturating_sub(pending.bytes as usize + 1);
-            if may_drop || !pending.log_id.is_chapter() {
-                self.drop_expired(&pending);
-            } else {
-                self.withhold(pending, now);
-            }
+            self.end_expired(pending, is_returned, handling, now);
         }
     }
 
-    /// Puts an expired message off, because other nodes may know of a reason to keep it.
-    pub(super) fn withhold(&mut self, pending: PendingMessage, now: Now) {
-        self.defer(PendingMessage { turn: Turn::Waits, ..pending }, now.after(WITHHELD_DELAY));
+    /// Drops a message that is too old, unless an operator should see it among the dead letters.
+    #[cold]
+    pub(super) fn end_expired(
+        &mut self,
+        pending: PendingMessage,
+        is_returned: bool,
+        handling: Handling,
+        now: Now,
+    ) {
+        mutant!(DropsExpiredFailedJob, return self.drop_expired(&pending));
+        if handling.withholds_expired && pending.log_id.is_chapter() {
+            // Other nodes may know of a reason to keep it.
+            self.defer(PendingMessage { turn: Turn::Waits, ..pending }, now.after(WITHHELD_DELAY));
+        } else if (pending.has_run() || is_returned) && !handling.is_dead_topic {
+            self.set_aside(pending, DeadCause::new(DeadReason::Expired, ""));
+        } else {
+            self.drop_expired(&pending);
+        }
     }
 
-    pub(super) fn drop_expired(&mut self, pending: &PendingMessage) {
+    fn drop_expired(&mut self, pending: &PendingMessage) {
         self.pending.updates.finish_one(pending);
         self.counters.dropped.expired += 1;
         self.is_dirty = true;
@@ -207,12 +219,21 @@ impl Channel {
 
 /// Whether a pending message has expired, and is not going to become a dead letter.
 fn is_dropped<D: Disk>(pending: &PendingMessage, logs: &mut TopicLogs<D>, cut: &Cut<'_>) -> bool {
-    let mut is_dropped = false;
-    if !pending.has_run() && cut.may_be_expired(pending.stamp()) {
+    !pending.has_run() && is_expired_letter(pending, logs, cut) == Some(false)
+}
+
+/// Whether an expired message is a returned dead letter. `None`: it has not expired.
+fn is_expired_letter<D: Disk>(
+    pending: &PendingMessage,
+    logs: &mut TopicLogs<D>,
+    cut: &Cut<'_>,
+) -> Option<bool> {
+    let mut found = None;
+    if cut.may_be_expired(pending.stamp()) {
         // If its record cannot be read, a message stays. Its delivery reports the error.
         let _ = logs.record_of(pending, &mut |_, record| {
-            is_dropped = record.is_some_and(|it| cut.has_expired(it) && !is_returned(it));
+            found = record.filter(|it| cut.has_expired(it)).map(is_returned);
         });
     }
-    is_dropped
+    found
 }

@@ -99,11 +99,7 @@ impl<D: Disk> Topic<D> {
         if self.limits.are_used() {
             self.drop_excess(now)?;
         }
-        let handling = Handling {
-            keeps_bodies: self.name.is_ephemeral(),
-            is_dead_topic: self.name.ends_with(DEAD_SUFFIX),
-            withholds_expired: self.limits.are_used() && !self.may_drop(now),
-        };
+        let handling = self.handling(now);
         if self.is_exiting {
             // Another topic may use the files already.
             return Ok(Pulled::default());
@@ -168,6 +164,15 @@ impl<D: Disk> Topic<D> {
     pub fn unpark(&mut self, channel: &str, consumer: ConsumerId, wakes: &mut Wakes) {
         if let Some(channel) = self.channels.get_mut(channel) {
             channel.unpark(consumer, wakes);
+        }
+    }
+
+    #[inline] // for each pull
+    pub(super) fn handling(&self, now: Now) -> Handling {
+        Handling {
+            keeps_bodies: self.name.is_ephemeral(),
+            is_dead_topic: self.name.ends_with(DEAD_SUFFIX),
+            withholds_expired: self.limits.are_used() && !self.may_drop(now),
         }
     }
 }

@@ -166,7 +166,8 @@ impl<D: Disk> Topic<D> {
             self.drop_unreleased(released.take(), now, &mut bytes_left)?;
         }
         let steps = &self.settings.clock_steps;
-        let may_drop = self.may_drop(now);
+        let handling = self.handling(now);
+        let may_drop = !handling.withholds_expired;
         for channel in self.channels.values_mut().filter(|channel| channel.rules().has_limits()) {
             mutant!(DeliversExpired, break);
             let mut rules = *channel.rules();
@@ -184,7 +185,7 @@ impl<D: Disk> Topic<D> {
                 rules.overflow = None;
             }
             channel.drop_excess(rules, &mut self.logs, now, steps, &mut bytes_left)?;
-            channel.sweep_ready(&mut self.logs, (now, steps), may_drop, &mut bytes_left);
+            channel.sweep_ready(&mut self.logs, handling, (now, steps), &mut bytes_left);
             self.next_due = self.next_due.min(channel.next_due());
         }
         if bytes_left > 0 && may_drop {
