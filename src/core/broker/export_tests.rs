@@ -33,15 +33,9 @@ fn file_options() -> FileOptions {
 }
 
 fn settings() -> Arc<Settings> {
-    Arc::new(Settings {
-        mem_queue_size: 100,
-        msg_timeout_max: Duration::MAX,
-        channel_consumers_max: 0,
-        latency_window: None,
-        clock_steps: ClockSteps::default(),
-        order: OrderLimits { channel_max: READ_AHEAD_MAX, ..OrderLimits::default() },
-        hold: Default::default(),
-    })
+    let order = OrderLimits { channel_max: READ_AHEAD_MAX, ..OrderLimits::default() };
+    let usual = Arc::into_inner(crate::edge_tests::settings(100)).unwrap();
+    Arc::new(Settings { msg_timeout_max: Duration::MAX, order, ..usual })
 }
 
 fn files(log: MemoryDisk) -> TopicFiles<MemoryDisk> {

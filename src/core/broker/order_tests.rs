@@ -17,21 +17,9 @@ use crate::*;
 
 const BY: ConsumerId = ConsumerId(1);
 const SECOND: Duration = Duration::from_secs(1);
-const IN_ORDER: Rules = Rules {
-    max_bytes: None,
-    max_messages: None,
-    overflow: None,
-    message_ttl: None,
-    retention: None,
-    max_attempts: None,
-    backoff: None,
-    max_rate: None,
-    max_in_flight: None,
-    replicas: None,
-    once: None,
-    in_order: Some(true),
-    scope: None,
-};
+fn in_order() -> Rules {
+    Rules { in_order: Some(true), ..Rules::default() }
+}
 
 /// A topic with the channel `c` and one consumer. A message is `key:text`, or a JSON array
 /// whose publisher names no key.
@@ -217,7 +205,7 @@ fn load(
 
 #[test]
 fn a_message_that_fails_holds_back_its_key_only_also_after_a_crash() {
-    let mut bench = Bench::new(IN_ORDER);
+    let mut bench = Bench::new(in_order());
     bench.publish("7:created 7:paid 7:sent 8:created");
     assert_eq!(bench.pull(), "7:created 8:created");
     assert_eq!(bench.finish("7:created"), "7:paid");
@@ -269,7 +257,7 @@ fn a_finished_delayed_job_in_a_chapter_does_not_count_as_waiting_after_a_crash()
 fn a_queued_message_of_one_chapter_does_not_pass_an_unread_one_of_another() {
     for channel_max in [1, 100] {
         let limits = OrderLimits { channel_max, ..OrderLimits::default() };
-        let mut bench = Bench::with(IN_ORDER, limits);
+        let mut bench = Bench::with(in_order(), limits);
         bench.add_chapter(1, 100, "8:created 7:created", &[(0, 1)]);
         bench.add_chapter(2, 200, "7:paid 8:paid", &[(1, 2)]);
         assert_eq!(bench.pull(), "7:created");
@@ -279,7 +267,7 @@ fn a_queued_message_of_one_chapter_does_not_pass_an_unread_one_of_another() {
 
 #[test]
 fn a_queued_message_comes_as_soon_as_all_older_ones_are_read() {
-    let mut bench = Bench::new(IN_ORDER);
+    let mut bench = Bench::new(in_order());
     bench.add_chapter(1, 100, "9:created", &[]);
     bench.add_chapter(2, 200, "7:paid 8:paid", &[(1, 2)]);
     assert_eq!(bench.pull(), "9:created 7:paid");
@@ -287,7 +275,8 @@ fn a_queued_message_comes_as_soon_as_all_older_ones_are_read() {
 
 #[test]
 fn a_deferred_publish_holds_nothing_back_and_passes_nothing() {
-    let mut bench = Bench::with(IN_ORDER, OrderLimits { channel_max: 1, ..OrderLimits::default() });
+    let mut bench =
+        Bench::with(in_order(), OrderLimits { channel_max: 1, ..OrderLimits::default() });
     bench.publish("a:1 a:2 b:1");
     bench.try_publish("b:late", SECOND).unwrap();
     assert_eq!(bench.pull(), "a:1");
@@ -302,7 +291,7 @@ fn the_policy_comes_and_goes_while_messages_are_in_flight() {
     let mut bench = Bench::new(Rules::default());
     bench.publish("a:1 a:2");
     assert_eq!(bench.pull(), "a:1 a:2");
-    bench.set(IN_ORDER);
+    bench.set(in_order());
     bench.publish("a:3 a:4");
     assert_eq!(bench.requeue("a:2", Duration::ZERO), "");
     assert_eq!(bench.finish("a:1"), "a:2");
@@ -313,7 +302,7 @@ fn the_policy_comes_and_goes_while_messages_are_in_flight() {
 #[test]
 fn one_key_with_many_messages_takes_bounded_memory() {
     let limits = OrderLimits { channel_max: 50, ..OrderLimits::default() };
-    let mut bench = Bench::with(IN_ORDER, limits.clone());
+    let mut bench = Bench::with(in_order(), limits.clone());
     for number in 0..1_000 {
         assert_eq!(bench.publish(&format!("a:{number}")), 0);
     }
@@ -329,7 +318,7 @@ fn one_key_with_many_messages_takes_bounded_memory() {
 #[test]
 fn limits_count_and_expire_messages_behind_a_key() {
     let mut bench =
-        Bench::new(Rules { max_messages: Some(2), message_ttl: Some(9 * SECOND), ..IN_ORDER });
+        Bench::new(Rules { max_messages: Some(2), message_ttl: Some(9 * SECOND), ..in_order() });
     bench.publish("a:1 a:2");
     assert_eq!(bench.pull(), "a:1");
     bench.pass(5 * SECOND);
@@ -341,7 +330,7 @@ fn limits_count_and_expire_messages_behind_a_key() {
 
 #[test]
 fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_it() {
-    let mut bench = Bench::new(IN_ORDER);
+    let mut bench = Bench::new(in_order());
     bench.publish("a:1 a:2");
     bench.pull();
     assert!(bench.topic.lock().give_up("c", bench.got["a:1"], "", &mut Wakes::default()));
@@ -373,7 +362,7 @@ fn check_order_of_keys(seeds: u64) {
     for seed in 0..seeds {
         let mut rng = SmallRng::seed_from_u64(seed);
         let limits = OrderLimits { channel_max: rng.random_range(2..40), ..OrderLimits::default() };
-        let mut bench = Bench::with(IN_ORDER, limits);
+        let mut bench = Bench::with(in_order(), limits);
         let mut in_flight = Vec::<String>::new();
         let mut published = [0; 5];
         let mut finished = [0; 5];
@@ -424,7 +413,7 @@ fn check_order_of_keys(seeds: u64) {
 #[test]
 fn no_new_message_passes_a_backlog_from_before_the_key_was_set() {
     for has_crash in [false, true] {
-        let mut bench = Bench::new(IN_ORDER);
+        let mut bench = Bench::new(in_order());
         bench.publish("[1,0] [2,0] []");
         bench.set_key("/0");
         bench.publish("[2,1] [3,1] [] [4,1]");
@@ -444,7 +433,7 @@ fn no_new_message_passes_a_backlog_from_before_the_key_was_set() {
 
 #[test]
 fn a_message_without_a_key_holds_back_no_other_key_after_a_crash() {
-    let mut bench = Bench::new(IN_ORDER);
+    let mut bench = Bench::new(in_order());
     bench.set_key("/0");
     bench.publish("[]");
     assert_eq!(bench.pull(), "[]");
@@ -458,7 +447,7 @@ fn a_message_without_a_key_holds_back_no_other_key_after_a_crash() {
 #[test]
 fn no_new_message_passes_one_in_flight_when_the_pointer_changes_or_goes() {
     for pointer in ["/1", ""] {
-        let mut bench = Bench::new(IN_ORDER);
+        let mut bench = Bench::new(in_order());
         bench.set_key("/0");
         bench.publish("[1,7] [2,8] [1,9]");
         assert_eq!(bench.pull(), "[1,7] [2,8]");
@@ -471,7 +460,7 @@ fn no_new_message_passes_one_in_flight_when_the_pointer_changes_or_goes() {
 
 #[test]
 fn a_deferred_publish_from_before_the_pointer_comes_beside_no_other_message() {
-    let mut bench = Bench::new(IN_ORDER);
+    let mut bench = Bench::new(in_order());
     bench.try_publish("[1,0]", SECOND).unwrap();
     bench.set_key("/0");
     bench.publish("[1,1] [2,1]");
@@ -482,7 +471,7 @@ fn a_deferred_publish_from_before_the_pointer_comes_beside_no_other_message() {
 
 #[test]
 fn a_batch_that_was_under_way_when_the_pointer_changed_is_not_passed() {
-    let mut bench = Bench::new(IN_ORDER);
+    let mut bench = Bench::new(in_order());
     bench.set_key("/0");
     let old_extractor = bench.topic.lock().key_extractor().unwrap();
     let mut batch = Batch::new();
@@ -496,7 +485,7 @@ fn a_batch_that_was_under_way_when_the_pointer_changed_is_not_passed() {
 
 #[test]
 fn keys_that_are_still_right_stay_side_by_side_after_a_crash() {
-    let mut bench = Bench::new(IN_ORDER);
+    let mut bench = Bench::new(in_order());
     bench.set_key("/0");
     bench.publish("[1] a:named [2] b:named");
     bench.crash();
@@ -519,7 +508,7 @@ fn check_order_with_changing_pointers(seeds: u64) {
     let fields = |body: &str| serde_json::from_str::<[usize; 3]>(body).unwrap();
     for seed in 0..seeds {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let mut bench = Bench::new(IN_ORDER);
+        let mut bench = Bench::new(in_order());
         let mut in_flight = Vec::<String>::new();
         let mut unfinished = BTreeMap::<usize, [usize; 3]>::new();
         // The field of the pointer, and the first number that is published under it.
@@ -669,7 +658,7 @@ fn ids_that_never_repeat_take_bounded_memory() {
 
 #[test]
 fn a_message_whose_key_has_become_free_is_sent_at_once() {
-    let mut bench = Bench::new(IN_ORDER);
+    let mut bench = Bench::new(in_order());
     bench.publish("a:1 a:2");
     assert_eq!(bench.pull(), "a:1");
     let mut core = bench.topic.lock();

@@ -89,22 +89,14 @@ mod tests {
     };
     use crate::{IdSource, KnownChapter, Overflow, Rules, Scope, Searched, Wakes};
 
-    const BY_COUNT: Rules = Rules {
-        max_messages: Some(4),
-        max_bytes: None,
-        overflow: Some(Overflow::DropOldest),
-        message_ttl: None,
-        retention: None,
-        max_attempts: None,
-        backoff: None,
-        max_rate: None,
-        max_in_flight: None,
-        replicas: None,
-        in_order: None,
-        once: Some(MINUTE),
-        scope: None,
-    };
-    const BY_BYTES: Rules = Rules { max_messages: None, max_bytes: Some(4 * 42), ..BY_COUNT };
+    fn by_count() -> Rules {
+        let overflow = Some(Overflow::DropOldest);
+        Rules { max_messages: Some(4), overflow, once: Some(MINUTE), ..Rules::default() }
+    }
+
+    fn by_bytes() -> Rules {
+        Rules { max_messages: None, max_bytes: Some(4 * 42), ..by_count() }
+    }
 
     fn set_rules(topic: &mut Topic<MemoryDisk>, rules: Rules) {
         topic.set_policies(&policy_for_all(rules));
@@ -158,7 +150,7 @@ mod tests {
 
     #[test]
     fn gathering_drops_nothing_and_a_publish_replaces_the_oldest() {
-        for rules in [BY_COUNT, BY_BYTES] {
+        for rules in [by_count(), by_bytes()] {
             for has_channel in [true, false] {
                 assert_eq!(take_all(&mut home(rules, has_channel)), Vec::from_iter(10..19));
                 let mut topic = home(rules, has_channel);
@@ -170,18 +162,18 @@ mod tests {
 
     #[test]
     fn the_limit_returns_when_the_gathered_messages_are_gone() {
-        let mut topic = home(BY_COUNT, true);
+        let mut topic = home(by_count(), true);
         publish(&mut topic, &Vec::from_iter(19..40));
         assert_eq!(take_all(&mut topic), Vec::from_iter(36..40));
     }
 
     #[test]
     fn a_lower_limit_applies_at_once_and_another_change_drops_nothing() {
-        let mut topic = home(BY_COUNT, true);
-        set_rules(&mut topic, Rules { max_messages: Some(5), ..BY_COUNT });
+        let mut topic = home(by_count(), true);
+        set_rules(&mut topic, Rules { max_messages: Some(5), ..by_count() });
         topic.drop_excess(NOW).expect("reads");
         assert_eq!(topic.gauges(NOW)[1].waiting, 9);
-        set_rules(&mut topic, BY_COUNT);
+        set_rules(&mut topic, by_count());
         topic.drop_excess(NOW).expect("reads");
         gather(&mut topic, &[30, 31]);
         assert_eq!(take_all(&mut topic).len(), 6);
@@ -189,10 +181,10 @@ mod tests {
 
     #[test]
     fn gathered_messages_expire_and_a_topic_without_a_home_keeps_its_limit() {
-        let mut topic = home(Rules { message_ttl: Some(MINUTE), ..BY_COUNT }, true);
+        let mut topic = home(Rules { message_ttl: Some(MINUTE), ..by_count() }, true);
         topic.drop_excess(later(NOW, MINUTE + MINUTE / 4)).expect("reads");
         assert_eq!(take_all(&mut topic), Vec::from_iter(15..19));
-        let mut topic = home(Rules { scope: Some(Scope::Node), ..BY_COUNT }, true);
+        let mut topic = home(Rules { scope: Some(Scope::Node), ..by_count() }, true);
         assert_eq!(take_all(&mut topic).len(), 4);
     }
 
@@ -202,7 +194,7 @@ mod tests {
         channel(&mut topic, "c");
         publish(&mut topic, &Vec::from_iter(10..19));
         topic.adopt_chapter(ChapterName::default(), Default::default());
-        set_rules(&mut topic, BY_COUNT);
+        set_rules(&mut topic, by_count());
         assert_eq!(take_all(&mut topic), Vec::from_iter(10..19));
     }
 }

@@ -96,36 +96,23 @@ impl Replicator {
         }
     }
 
-    /// Handles a frame with the attempts of another node.
+    /// Handles a frame with the attempts of another node. `unversioned`: that node, if it has
+    /// revision 12. Only its place as the primary then says that they are new.
     pub(super) fn receive_attempts(
         &mut self,
         chapter: &Chapter,
         channel: &str,
         all: Vec<(WireAttempt, u32, u32)>,
+        unversioned: Option<NodeId>,
     ) -> Result<(), FrameError> {
-        let (channel, all) = decode(channel, all)?;
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.join_attempts(&channel, all);
+        let (channel, mut all) = decode(channel, all)?;
+        let Some(replica) = self.replicas.get_mut(chapter) else { return Ok(()) };
+        // A third node may report a handover before the primary's last frames have arrived.
+        let is_primary = |it| replica.term().primary == it || replica.handed_over_by() == Some(it);
+        if unversioned.is_some_and(is_primary) {
+            all = replica.stamp_attempts(&channel, all);
         }
-        Ok(())
-    }
-
-    /// The same for a node of revision 12. Only its place as the primary says that they are new.
-    pub(super) fn receive_bare_attempts(
-        &mut self,
-        from: NodeId,
-        chapter: &Chapter,
-        channel: &str,
-        all: Vec<WireAttempt>,
-    ) -> Result<(), FrameError> {
-        let (channel, mut all) = decode(channel, all.into_iter().map(|it| (it, 0, 0)).collect())?;
-        if let Some(replica) = self.replicas.get_mut(chapter) {
-            // A third node may report a handover before the primary's last frames have arrived.
-            if replica.term().primary == from || replica.handed_over_by() == Some(from) {
-                all = replica.stamp_attempts(&channel, all);
-            }
-            replica.join_attempts(&channel, all);
-        }
+        replica.join_attempts(&channel, all);
         Ok(())
     }
 }

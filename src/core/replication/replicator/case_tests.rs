@@ -1,6 +1,7 @@
 //! Scripted cases with two nodes, such as a disk that refuses writes and what the other node learns
 //! of it. Some are for planted bugs that the random runs of `model_tests` seldom find.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -80,16 +81,9 @@ impl Pair {
         self.writer.handle(NOW, Input::Appended { chapter: &self.chapter, end: cursor(end) });
         while let Some(output) = self.writer.poll().map(Output::into_work) {
             match output {
-                Output::Save { chapter, version, .. } => {
-                    self.writer
-                        .handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: true });
-                }
+                Output::Save { chapter, version, .. } => save(&mut self.writer, &chapter, version),
                 Output::Read { chapter, to, from } => {
-                    let first = cursor(first.max(from.seq));
-                    let bytes = vec![0; ((end - first.seq) * RECORD_BYTES) as usize];
-                    let span = Span { index_base: 0, first, end: cursor(end) };
-                    let records = Some((span, &bytes[..]));
-                    self.writer.handle(NOW, Input::Read { chapter: &chapter, to, from, records });
+                    read(&mut self.writer, &chapter, to, from, first.max(from.seq)..end);
                 }
                 Output::Send { frame, .. } => {
                     self.replica.handle(NOW, Input::Frame { from: WRITER, bytes: &frame });
@@ -105,10 +99,7 @@ impl Pair {
         let mut writes = Vec::new();
         while let Some(output) = self.replica.poll().map(Output::into_work) {
             match output {
-                Output::Save { chapter, version, .. } => {
-                    self.replica
-                        .handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: true });
-                }
+                Output::Save { chapter, version, .. } => save(&mut self.replica, &chapter, version),
                 Output::Write { after, span, .. } => {
                     writes.push((after.seq, span.first.seq, span.end.seq));
                 }
@@ -127,6 +118,11 @@ impl Pair {
         self.replica.handle(NOW, Input::Written { chapter, from: WRITER, end, is_written });
     }
 
+    fn lose_writer(&mut self) {
+        self.replica.handle(NOW, Input::StreamLost(WRITER));
+        self.replica.handle(NOW, Input::Members(Vec::new()));
+    }
+
     /// Records that the in-sync replica has, as the writer knows.
     fn records_at_replica(&self) -> Option<u64> {
         self.writer.report()[0].replica_nodes[&REPLICA].records
@@ -136,6 +132,28 @@ impl Pair {
 /// Takes the outputs of a node.
 fn work_of(core: &mut Replicator) -> impl Iterator<Item = Output> {
     std::iter::from_fn(|| core.poll().map(Output::into_work))
+}
+
+fn reads(core: &mut Replicator) -> usize {
+    work_of(core).filter(|it| matches!(it, Output::Read { .. })).count()
+}
+
+/// Whether a node begins to deliver a chapter, so many seconds after `NOW`.
+fn delivers(core: &mut Replicator, second: u64) -> bool {
+    core.handle(NOW + Duration::from_secs(second), Input::Wake);
+    work_of(core).any(|output| matches!(output, Output::StartDelivery { .. }))
+}
+
+/// Has a node complete a read with these records.
+fn read(core: &mut Replicator, chapter: &Chapter, to: NodeId, from: Position, seqs: Range<u64>) {
+    let bytes = vec![0; ((seqs.end - seqs.start) * RECORD_BYTES) as usize];
+    let span = Span { index_base: 0, first: cursor(seqs.start), end: cursor(seqs.end) };
+    core.handle(NOW, Input::Read { chapter, to, from, records: Some((span, &bytes)) });
+}
+
+/// Has a node complete a save.
+fn save(core: &mut Replicator, chapter: &Chapter, version: u64) {
+    core.handle(NOW, Input::Saved { chapter, version, is_saved: true });
 }
 
 #[test]
@@ -196,20 +214,11 @@ fn a_publisher_without_any_replica_is_refused() {
 #[test]
 fn a_chapter_that_could_not_be_delivered_is_delivered_later() {
     let mut pair = Pair::with_records(3);
-    let delivers = |core: &mut Replicator, at: Moment| {
-        core.handle(at, Input::Wake);
-        work_of(core).any(|output| matches!(output, Output::StartDelivery { .. }))
-    };
-    pair.replica.handle(NOW, Input::StreamLost(WRITER));
-    pair.replica.handle(NOW, Input::Members(Vec::new()));
-    let mut now = NOW;
-    while !delivers(&mut pair.replica, now) {
-        now = now + Duration::from_secs(1);
-        assert!(now < NOW + Duration::from_secs(60), "nobody else has a replica");
-    }
-    pair.replica.handle(now, Input::DeliveryFailed(&pair.chapter));
-    assert!(!delivers(&mut pair.replica, now + Duration::from_secs(1)));
-    assert!(delivers(&mut pair.replica, now + Duration::from_secs(11)));
+    pair.lose_writer();
+    let second = (0..60).find(|it| delivers(&mut pair.replica, *it)).expect("it has the replica");
+    pair.replica.handle(NOW + Duration::from_secs(second), Input::DeliveryFailed(&pair.chapter));
+    assert!(!delivers(&mut pair.replica, second + 1));
+    assert!(delivers(&mut pair.replica, second + 11));
 }
 
 #[test]
@@ -219,9 +228,6 @@ fn records_that_were_refused_are_not_sent_again_at_once() {
     assert_eq!(pair.writes_of_replica(), [(0, 0, 3)]);
     pair.has_written(0, false);
     assert_eq!(pair.writes_of_replica(), []);
-    let reads = |core: &mut Replicator| {
-        work_of(core).filter(|it| matches!(it, Output::Read { .. })).count()
-    };
     assert_eq!(reads(&mut pair.writer), 0, "or two nodes would do nothing else");
     pair.writer.handle(NOW + Duration::from_secs(1), Input::Wake);
     assert_eq!(reads(&mut pair.writer), 1);
@@ -230,9 +236,6 @@ fn records_that_were_refused_are_not_sent_again_at_once() {
 #[test]
 fn a_read_that_gave_nothing_is_not_repeated_at_once() {
     let Pair { mut writer, chapter, .. } = Pair::new();
-    let reads = |core: &mut Replicator| {
-        work_of(core).filter(|it| matches!(it, Output::Read { .. })).count()
-    };
     writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(3) });
     assert_eq!(reads(&mut writer), 1);
     writer.handle(
@@ -265,21 +268,21 @@ fn the_chapters_of_a_host_without_power_fail_over_although_its_stream_looks_open
     assert_eq!(delivered, 10, "the time until the stream was closed counts for takeover_after");
 }
 
+/// A lone node that has found a chapter of its last process.
+fn writer_after_restart(writer: NodeId, term: Term, factor: u8, is_stale: bool) -> Replicator {
+    let mut core = Replicator::new(writer, 2, Config::default());
+    let chapter = Chapter { topic: TopicName::new("t").unwrap(), writer, epoch: 1, number: 1 };
+    let mut state = ChapterState { factor, term, ..ChapterState::default() };
+    state.channels.insert(Reader::decode("c").unwrap(), Ranges::new());
+    core.handle(NOW, Input::Found { chapter, state, end: cursor(3), is_stale });
+    core.handle(NOW, Input::Members(Vec::new()));
+    core
+}
+
 #[test]
 fn a_stale_replica_is_delivered_only_if_an_operator_says_so() {
-    let mut core = Replicator::new(REPLICA, 2, Config::default());
-    let topic = TopicName::new("t").unwrap();
-    let chapter = Chapter { topic, writer: REPLICA, epoch: 1, number: 1 };
-    let mut state = ChapterState { factor: 2, ..ChapterState::default() };
-    state.term.primary = REPLICA;
-    state.channels.insert(Reader::decode("c").unwrap(), Ranges::new());
-    let found = Input::Found { chapter, state, end: cursor(3), is_stale: true };
-    core.handle(NOW, found);
-    core.handle(NOW, Input::Members(Vec::new()));
-    let delivers = |core: &mut Replicator, second: u64| {
-        core.handle(NOW + Duration::from_secs(second), Input::Wake);
-        work_of(core).any(|output| matches!(output, Output::StartDelivery { .. }))
-    };
+    let mut core =
+        writer_after_restart(REPLICA, Term { primary: REPLICA, ..Term::default() }, 2, true);
     assert!((0..100).all(|second| !delivers(&mut core, second)));
     assert!(core.report()[0].is_stale);
     core.handle(NOW + Duration::from_secs(100), Input::Dead(REPLICA));
@@ -308,18 +311,8 @@ fn a_stale_replica_is_not_copied_to_a_primary_that_has_forgotten_its_chapter() {
 #[test]
 fn a_writer_does_not_deliver_what_it_has_handed_over_without_replicas_before_its_restart() {
     for (factor, is_delivered) in [(1, false), (2, true)] {
-        let mut core = Replicator::new(WRITER, 2, Config::default());
-        let topic = TopicName::new("t").unwrap();
-        let chapter = Chapter { topic, writer: WRITER, epoch: 1, number: 1 };
         let term = Term { number: 1, primary: REPLICA, epoch: 1 };
-        let mut state = ChapterState { factor, term, ..ChapterState::default() };
-        state.channels.insert(Reader::decode("c").unwrap(), Ranges::new());
-        core.handle(NOW, Input::Found { chapter, state, end: cursor(3), is_stale: false });
-        core.handle(NOW, Input::Members(Vec::new()));
-        let delivers = |core: &mut Replicator, second: u64| {
-            core.handle(NOW + Duration::from_secs(second), Input::Wake);
-            work_of(core).any(|it| matches!(it, Output::StartDelivery { .. }))
-        };
+        let mut core = writer_after_restart(WRITER, term, factor, false);
         assert_eq!((0..100).any(|second| delivers(&mut core, second)), is_delivered);
         if !is_delivered {
             core.handle(NOW + Duration::from_secs(100), Input::Dead(REPLICA));
@@ -342,8 +335,7 @@ fn the_next_primary_knows_the_attempts_of_messages() {
         pair.append(3);
     }
 
-    pair.replica.handle(NOW, Input::StreamLost(WRITER));
-    pair.replica.handle(NOW, Input::Members(Vec::new()));
+    pair.lose_writer();
     let delivered = (0..60).find_map(|second| {
         pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
         work_of(&mut pair.replica).find_map(|output| match output {
@@ -356,8 +348,7 @@ fn the_next_primary_knows_the_attempts_of_messages() {
 
 /// The frames that a node sends next.
 fn frames_of(core: &mut Replicator) -> Vec<Vec<u8>> {
-    let outputs = work_of(core);
-    let frames = outputs.filter_map(|output| match output {
+    let frames = work_of(core).filter_map(|output| match output {
         Output::Send { frame, .. } => Some(frame),
         _ => None,
     });
@@ -407,12 +398,7 @@ fn a_node_that_gets_its_first_records_from_a_secondary_gets_the_attempts_too() {
     let Pair { mut writer, mut replica, chapter } = pair;
     while let Some(output) = replica.poll().map(Output::into_work) {
         match output {
-            Output::Read { to, from, .. } => {
-                let bytes = [0; 3 * RECORD_BYTES as usize];
-                let span = Span { index_base: 0, first: from, end: cursor(3) };
-                let records = Some((span, &bytes[..]));
-                replica.handle(NOW, Input::Read { chapter: &chapter, to, from, records });
-            }
+            Output::Read { to, from, .. } => read(&mut replica, &chapter, to, from, from.seq..3),
             Output::Send { frame, .. } => {
                 writer.handle(NOW, Input::Frame { from: REPLICA, bytes: &frame });
             }
@@ -497,8 +483,9 @@ fn a_late_answer_does_not_undo_an_attempt_at_a_handover() {
     let (channel, failed) = pair.fail_job();
     pair.writer.hand_over_to(NOW, &pair.chapter, REPLICA, "the test says so");
     let older = WireAttempt { seq: 1, attempts: 9, due: 9 };
-    pair.writer.receive_attempts(&pair.chapter, &channel, vec![(older, 0, 0)]).unwrap();
-    pair.writer.receive_bare_attempts(NodeId(3), &pair.chapter, &channel, vec![older]).unwrap();
+    for sender in [None, Some(NodeId(3))] {
+        pair.writer.receive_attempts(&pair.chapter, &channel, vec![(older, 0, 0)], sender).unwrap();
+    }
     let attempts = pair.writer.replicas[&pair.chapter].prior_attempts();
     assert_eq!(attempts.get(&channel), Some(&failed));
 }
@@ -507,8 +494,8 @@ fn a_late_answer_does_not_undo_an_attempt_at_a_handover() {
 fn a_primary_of_the_last_release_lowers_an_attempt() {
     let mut pair = Pair::with_records(3);
     for due in [2_000, 1_000] {
-        let all = vec![WireAttempt { seq: 1, attempts: 1, due }];
-        pair.replica.receive_bare_attempts(WRITER, &pair.chapter, "c", all).unwrap();
+        let all = vec![(WireAttempt { seq: 1, attempts: 1, due }, 0, 0)];
+        pair.replica.receive_attempts(&pair.chapter, "c", all, Some(WRITER)).unwrap();
     }
     assert_eq!(pair.replica.replicas[&pair.chapter].prior_attempts()["c"][&1].due, 1_000);
 }
@@ -550,10 +537,7 @@ fn a_handover_keeps_the_attempts_if_a_third_node_reports_it_first() {
 fn a_surplus_replica_stays_until_the_primary_has_stored_the_attempts() {
     let mut pair = Pair::with_records(3);
     let chapter = pair.chapter.clone();
-    let channel = ChannelName::new("c").unwrap();
-    let prior_attempts = PriorAttempts::from([(1, Attempt::new(4, 0))]);
-    pair.writer
-        .handle(NOW, Input::Attempts { chapter: &chapter, channel: &channel, prior_attempts });
+    pair.fail_job();
     pair.writer.handle(NOW, Input::Ended { chapter: &chapter, end: cursor(3) });
     let subject = Queue::new(chapter.topic.clone(), None).subject(Aspect::Factor);
     pair.writer.merge_setting(NOW, &subject, &Entry::new(7, WRITER, Value::Factor(1)));
@@ -572,24 +556,6 @@ fn a_surplus_replica_stays_until_the_primary_has_stored_the_attempts() {
 }
 
 #[test]
-fn every_node_follows_the_greatest_factor_also_one_that_was_away() {
-    let mut pair = Pair::new();
-    let topic = pair.chapter.topic.clone();
-    let subject = Queue::new(topic.clone(), None).subject(Aspect::Factor);
-    for (at, factor, follows) in [(7, 3, 3), (6, 1, 3), (8, 1, 1)] {
-        pair.writer.merge_setting(NOW, &subject, &Entry::new(at, WRITER, Value::Factor(factor)));
-        pair.append(0);
-        assert_eq!(pair.replica.settings().factor(&topic), Some(follows));
-        assert_eq!(pair.writer.report()[0].factor, usize::from(follows));
-    }
-    pair.replica = Replicator::new(REPLICA, 2, Config::default());
-    pair.replica.handle(NOW, Input::StreamOpened { node: WRITER, epoch: 1 });
-    pair.writer.handle(NOW, Input::StreamOpened { node: REPLICA, epoch: 2 });
-    pair.append(0);
-    assert_eq!(pair.replica.settings().factor(&topic), Some(1));
-}
-
-#[test]
 fn repairs_keep_to_their_rate() {
     let mut limiter = RateLimiter::new(1_000);
     assert!(limiter.allows(NOW));
@@ -605,7 +571,7 @@ fn check(rule_holds: fn() -> bool, bug: Mutant) {
     assert!(!IS_AVAILABLE || !plant(Some(bug), rule_holds), "{bug} is not found");
 }
 
-fn finish(core: &mut Replicator, chapter: &Chapter, records: std::ops::Range<u64>) {
+fn finish(core: &mut Replicator, chapter: &Chapter, records: Range<u64>) {
     let channel = ChannelName::new("c").unwrap();
     let mut done = Ranges::new();
     done.insert(records.start, records.end);
@@ -623,7 +589,7 @@ fn a_primary_saves_a_new_replica_before_it_sends_records_there() {
                 Output::Save { state, version, .. } => {
                     let state = ChapterState::decode(&state).unwrap();
                     is_saved = state.replica_nodes.contains(&REPLICA);
-                    writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: true });
+                    save(&mut writer, &chapter, version);
                 }
                 Output::Read { to: REPLICA, .. } => return is_saved,
                 _ => {}

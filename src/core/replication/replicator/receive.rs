@@ -214,10 +214,11 @@ impl Replicator {
             Payload::Stored { end } => self.receive_stored(now, sender, &chapter, end.into()),
             Payload::Full { end } => self.receive_full(now, sender, &chapter, end.into()),
             Payload::Attempts { channel, prior_attempts } => {
-                self.receive_attempts(&chapter, channel, prior_attempts)?
+                self.receive_attempts(&chapter, channel, prior_attempts, None)?
             }
             Payload::BareAttempts { channel, prior_attempts } => {
-                self.receive_bare_attempts(from, &chapter, channel, prior_attempts)?
+                let all = prior_attempts.into_iter().map(|it| (it, 0, 0)).collect();
+                self.receive_attempts(&chapter, channel, all, Some(from))?
             }
             Payload::Home(_)
             | Payload::DedupIds { .. }
@@ -227,7 +228,6 @@ impl Replicator {
             | Payload::ForgetIds => self.handle_topic_payload(now, from, chapter.topic, payload)?,
             Payload::Finished { end } => self.receive_finished(now, from, &chapter, updates, end),
             Payload::ConsumersWait => self.receive_consumers_wait(from, chapter),
-
             Payload::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
             }
