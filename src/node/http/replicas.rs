@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use super::topics::topic_name;
 use crate::Node;
+use crate::cluster_settings::share::{self, SHARE_WAIT};
 
 const NODE_IS_ALIVE: ApiError = ApiError::bad_request("NODE_IS_ALIVE");
 
@@ -103,6 +104,7 @@ pub(super) async fn set_factor(State(node): State<Arc<Node>>, query: Query) -> O
     let name = topic.clone();
     let set = node.registry.with_settings(move |executor| executor.set_factor(&name, number)).await;
     super::cluster::answer_of(set, "TOO_MANY_TOPICS")?;
+    share::with_all(&node.registry, SHARE_WAIT).await;
     Ok(factor_setting(&node, &topic))
 }
 

@@ -210,7 +210,7 @@ impl BrokerPlan {
 
     /// Whether operators or gateways change the cluster's settings, so that nodes exchange them.
     pub(crate) const fn exchanges_settings(&self) -> bool {
-        self.has_cluster_settings() || self.replays.has_retention() || self.gateway
+        self.has_requests() || self.procedures || self.replays.has_retention() || self.gateway
     }
 
     pub(crate) const fn has_weeks(&self) -> bool {
