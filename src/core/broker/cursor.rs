@@ -165,7 +165,8 @@ impl ChannelCursor {
     ) {
         let first_new = passed.first_missing(self.next.seq).min(self.end.seq);
         if let Some((_, position)) = positions.range(..=first_new).next_back() {
-            self.next = self.next.max(*position);
+            // After damage, a record of the journal may have lain behind the end of this log.
+            self.next = self.next.max(*position).min(self.end);
         }
         if finished.count(self.next.seq, self.end.seq) > 0 {
             self.shortcuts = positions;

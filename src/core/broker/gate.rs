@@ -33,8 +33,7 @@ pub struct Lease {
 impl Lease {
     /// Notes that the process runs. If it has stood still, returns how often it has by now.
     pub fn renew(&self, now: Moment) -> Option<u64> {
-        let last = self.renewed_at.load(Ordering::Acquire).checked_sub(1).map(Moment);
-        let has_stalled = last.is_some_and(|last| now.since(last) >= STALL_MIN);
+        let has_stalled = self.has_stalled(now);
         let stalls = has_stalled.then(|| self.stalls.fetch_add(1, Ordering::AcqRel) + 1);
         if has_stalled {
             self.stalled_at.store(now.as_nanos(), Ordering::Release);
@@ -55,6 +54,18 @@ impl Lease {
         self.is_out_of_touch.store(!is_in_touch, Ordering::Release);
         let before = self.asked_stalls.swap(asked_stalls.unwrap_or(u64::MAX), Ordering::AcqRel);
         asked_stalls.is_some_and(|stalls| stalls != before)
+    }
+
+    /// How often the process has stood still, also if it has yet to notice the last time.
+    pub fn stalls(&self, now: Moment) -> u64 {
+        // In this order, a renewal in between cannot hide the stall.
+        let is_new = self.has_stalled(now);
+        self.stalls.load(Ordering::Acquire) + u64::from(is_new)
+    }
+
+    fn has_stalled(&self, now: Moment) -> bool {
+        let last = self.renewed_at.load(Ordering::Acquire).checked_sub(1).map(Moment);
+        last.is_some_and(|last| now.since(last) >= STALL_MIN)
     }
 
     /// When the process has last woken up from a stall. That may be `now`, before it has noticed.

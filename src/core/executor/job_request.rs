@@ -122,7 +122,7 @@ impl<H: Host> Executor<'_, H> {
         let mut replicator = self.host().replicator();
         let confirmed = match request.deadline {
             // Another node may have run the jobs while this one stood still.
-            Some(_) if !self.state().homes().lease().is_up_to_date(now) => Confirmed::NotYet,
+            Some(_) if !self.state().is_up_to_date(now) => Confirmed::NotYet,
             Some(_) => replicator.confirm(now, &mut request.confirmation),
             None => Confirmed::Stored,
         };

@@ -64,7 +64,11 @@ impl<H: Host> TopicReplication<'_, H> {
             return Err(PublishError::Exiting);
         }
         // The open chapter may have failed over. Messages added to it would go to the new primary.
-        if self.topic.flags().note_stalls(self.executor.state().stalls(self.now.mono)) {
+        if self
+            .topic
+            .flags()
+            .note_stalls(self.executor.state().homes().lease().stalls(self.now.mono))
+        {
             core.end_chapters(EndReason::Stall);
         }
         core.publish_replicated(batch, self.executor.host().ids(), self.now, wakes, self)

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
@@ -19,9 +18,6 @@ use crate::postponed_frees::PostponedFree;
 use crate::scrub::Scrubber;
 use crate::settings::SettingsState;
 use crate::{HostedTopic, ScrubMetrics};
-
-/// Shortest stall that counts. After a shorter one, gossip does not declare a node dead.
-const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// The replicas of one process, apart from what its replicator knows.
 pub struct ExecutorState<T: HostedTopic> {
@@ -39,8 +35,6 @@ pub struct ExecutorState<T: HostedTopic> {
     homes: AppliedHomes,
     exports: Mutex<ExportSchedule>,
     scrubber: Scrubber,
-    /// When this process last ran, and how often it has stood still.
-    awake: Mutex<(Option<Moment>, u64)>,
     /// Whether the handover of a stop has begun.
     is_stopping: AtomicBool,
 }
@@ -60,7 +54,6 @@ impl<T: HostedTopic> ExecutorState<T> {
             homes: AppliedHomes::default(),
             exports: Mutex::default(),
             scrubber: Scrubber::default(),
-            awake: Mutex::default(),
             is_stopping: AtomicBool::new(false),
         }
     }
@@ -124,13 +117,9 @@ impl<T: HostedTopic> ExecutorState<T> {
         std::mem::take(&mut *self.expecting.lock()).into_values().collect()
     }
 
-    /// Notes that this process runs. Returns how often it has stood still for so long that its
-    /// chapters may have failed over.
-    pub fn stalls(&self, now: Moment) -> u64 {
-        let (last, stalls) = &mut *self.awake.lock();
-        *stalls += u64::from(last.is_some_and(|last| now.since(last) >= STALL_MIN));
-        *last = (*last).max(Some(now));
-        *stalls
+    /// Whether this node has asked the others since it has last stood still.
+    pub fn is_up_to_date(&self, now: Moment) -> bool {
+        self.homes.lease().is_up_to_date(now)
     }
 
     /// Whether a chapter is not delivered, because its topic was deleted.

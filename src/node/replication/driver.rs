@@ -131,7 +131,6 @@ impl Driver {
             return;
         }
         let now = Instant::now();
-        self.replication().executor_state().stalls(self.registry.clock().moment());
         if self.send_updates_at <= now {
             self.send_updates_at = now + UPDATES_PERIOD;
             for topic in self.replication().take_topics_with_updates() {

@@ -1,13 +1,12 @@
 //! Keeps a node that was away from acting on old state.
 //!
-//! Other nodes may have run or cancelled its jobs, or have changed a policy. So after a start, a
-//! stall, a disk that hung or a time alone, it asks them before it delivers its chapters again. If
-//! it reaches none, it delivers all the same, but drops nothing.
+//! Other nodes may have run or cancelled its jobs, or have changed a policy. So it asks them before
+//! it delivers its chapters again. After a start, their failover does that. If it reaches none, it
+//! delivers all the same, but drops nothing until it has had time to get their settings.
 //!
 //! ```text
-//!  InTouch --a start, or no stream is left--> Alone --a stream opens--> Asking --> Settling
-//!     ^  `----------------------- a stall -------------------------------^            |
-//!     `-------------------------------------------------------------------------------'
+//!  InTouch --a start, or no stream is left--> Alone --a stream opens--> Settling --> InTouch
+//!  any phase --a stall, or a disk that hung--> Asking --> Alone or Settling
 //! ```
 
 use std::collections::BTreeSet;
@@ -42,7 +41,7 @@ enum Phase {
     Alone,
     /// It waits for the answers of these nodes.
     Asking { since: Moment, nodes: BTreeSet<NodeId> },
-    /// They have answered or are late, but its settings may still be old.
+    /// It reaches other nodes, but its settings may still be old.
     Settling { since: Moment },
 }
 
@@ -58,13 +57,6 @@ fn is_shared(replica: &Replica) -> bool {
 }
 
 impl Replicator {
-    /// Notes that the process has stood still, or its disk, and has done so `stalls` times by now.
-    pub(super) fn stalled(&mut self, now: Moment, stalls: u64) {
-        self.contact.stalls = stalls;
-        self.begin_asking(now);
-        self.lead_anew(now, stalls);
-    }
-
     /// Notes a replica that a start has found.
     pub(super) fn note_found(&mut self, replica: &Replica) {
         if is_shared(replica) && matches!(self.contact.phase, Phase::InTouch) {
@@ -84,7 +76,8 @@ impl Replicator {
                 if self.is_alone() { Phase::Alone } else { Phase::Settling { since: now } }
             }
             Phase::Alone if self.is_alone() => return,
-            Phase::Alone => return self.begin_asking(now),
+            // It has delivered all along, and a new stream asks about its chapters anyway.
+            Phase::Alone => Phase::Settling { since: now },
             Phase::InTouch | Phase::Settling { .. } if self.is_alone() => {
                 decision!(self.me, "drops no replicated messages, because it reaches no node");
                 Phase::Alone
@@ -116,7 +109,9 @@ impl Replicator {
         self.replicas.iter().filter(|(_, replica)| replica.is_primary() && is_shared(replica))
     }
 
-    fn begin_asking(&mut self, now: Moment) {
+    /// Notes that the process has stood still, or its disk, and has done so `stalls` times by now.
+    pub(super) fn stalled(&mut self, now: Moment, stalls: u64) {
+        self.contact.stalls = stalls;
         let mut nodes = BTreeSet::new();
         if self.shared_as_primary().next().is_some() {
             decision!(self.me, "delivers its chapters when the other nodes have answered");
@@ -127,6 +122,7 @@ impl Replicator {
             self.ask_after_absence(now, node);
         }
         self.review_contact(now);
+        self.lead_anew(now, stalls);
     }
 
     /// Asks a node about those chapters, if this one is back from an absence.

@@ -165,7 +165,6 @@ impl World<'_> {
             if has_homes {
                 executor.review_homes();
             }
-            machine.executor_state().stalls(machine.now().mono);
             for topic in machine.topics() {
                 executor.pass_on_updates(&topic, &mut topic.lock());
             }
