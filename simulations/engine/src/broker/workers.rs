@@ -43,6 +43,8 @@ struct Published {
     delay: Duration,
     /// The time of its `OK`, or of its last return from the dead letters. `u64::MAX`: no `OK` yet.
     last_stored_at: u64,
+    /// When a node has last made a record of it. A publish that was given up may be stored late.
+    last_record_at: u64,
     /// When a primary that was delivering already has last got its record from another node.
     reached_primary_at: Option<u64>,
 }
@@ -160,9 +162,20 @@ impl WorkerLedger {
     }
 
     pub(crate) fn sent(&mut self, number: u64, delay: Duration, now: u64) {
-        let first =
-            Published { sent_at: now, delay, last_stored_at: u64::MAX, reached_primary_at: None };
+        let first = Published {
+            sent_at: now,
+            delay,
+            last_stored_at: u64::MAX,
+            last_record_at: now,
+            reached_primary_at: None,
+        };
         self.messages.entry(number).or_insert(first);
+    }
+
+    pub(crate) fn recorded(&mut self, numbers: &[u64], now: u64) {
+        for &number in numbers {
+            self.messages.entry(number).and_modify(|it| it.last_record_at = now);
+        }
     }
 
     pub(crate) fn acknowledged(&mut self, number: u64, now: u64) {
@@ -386,7 +399,8 @@ impl WorkerLedger {
     /// Notes that a node has taken all dead letters of a channel back, with these new `ids`.
     pub(crate) fn returned(&mut self, channel: u32, ids: impl Iterator<Item = u64>, now: u64) {
         let name = super::names::channel(channel);
-        for (letter, id) in self.letters.extract_if(.., |letter| letter.channel == name).zip(ids) {
+        let letters = Vec::from_iter(self.letters.extract_if(.., |letter| letter.channel == name));
+        for (letter, id) in letters.into_iter().zip(ids) {
             let Some(number) = super::policies::number(&letter.message.body) else { continue };
             let job = self.jobs.entry((number, channel)).or_default();
             job.has_ended = false;
@@ -401,7 +415,8 @@ impl WorkerLedger {
                 job.requeues.retain(|(_, of)| *of != id);
                 self.shared_ids.insert(id);
             }
-            self.messages.entry(number).and_modify(|it| it.last_stored_at = now);
+            self.acknowledged(number, now);
+            self.recorded(&[number], now);
         }
     }
 
@@ -415,7 +430,7 @@ impl WorkerLedger {
             for channel in 0..self.channels {
                 let job = self.jobs.get(&(number, channel)).unwrap_or(&unseen);
                 let may_be_dropped = self.may_be_dropped_on_request(number, channel)
-                    || self.may_be_dropped_by_policy(number, channel, u64::MAX);
+                    || self.may_be_dropped_by_policy(number, channel);
                 // A real node keeps a returned dead letter until its copy has its replicas.
                 let is_letter =
                     job.returned_at.is_some_and(|at| self.faults.is_just_before_lost_machine(at));
@@ -457,7 +472,7 @@ impl WorkerLedger {
         let has_ended_before = |at: &u64| {
             ended_at.is_some_and(|ended_at| ended_at < *at)
                 || self.may_be_dropped_on_request(number, channel)
-                || self.may_be_dropped_by_policy(number, channel, *at)
+                || self.may_have_been_dropped(number, channel, *at)
         };
         self.requests.replays(channel, published).filter(has_ended_before).count()
     }

@@ -128,6 +128,7 @@ impl Channel {
             && !self.cursors.never_expires(first)
             && !self.cursors.is_handed_over(first.log_id)
             && !self.is_elsewhere(first)
+            && !self.is_in_flight(first.id)
             && let Some(is_returned) = is_expired_letter(first, logs, &cut)
             && let Some(pending) = self.pending.take_ready()
         {

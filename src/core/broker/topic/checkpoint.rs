@@ -158,7 +158,7 @@ impl<D: Disk> Topic<D> {
         self.held_bytes = 0;
         let mut forgotten = Vec::new();
         for &(id, floor) in &checkpoint.floors {
-            // A channel may have been rewound since the checkpoint was taken.
+            // A replay or a late channel may need more records than at the checkpoint.
             let first_unfinished = self.floor(id);
             let floor = floor.min(first_unfinished);
             let Some(log) = self.logs.get_mut(id) else { continue };

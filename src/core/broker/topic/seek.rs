@@ -222,7 +222,8 @@ impl<D: Disk> Topic<D> {
         let ends = self.ends_of_dropped(channel, seek);
         let found = self.channels.get(channel).filter(|_| !self.is_exiting)?;
         let dropped = found.count_older(&ends, |it| seek.drops && seek.drops_unsearched(it));
-        let again = self.targets(seek).into_iter().map(|(id, from)| {
+        let targets = if self.retains_in_chapters() { self.targets(seek) } else { Vec::new() };
+        let again = targets.into_iter().map(|(id, from)| {
             self.replayable(found, id, from)
                 .count(0, self.logs.get(id).map_or(0, |it| it.high_watermark.seq))
         });
@@ -255,7 +256,19 @@ impl<D: Disk> Topic<D> {
 
         let mark = seek.mark.unwrap_or_else(|| ReplayMark::new(&name, now.wall));
         for (id, from) in self.targets(seek) {
-            self.replay(&name, (id, from), &Ranges::new(), (mark, Purpose::Request), now, wakes);
+            // Without a retention, a chapter keeps finished messages only for a late channel.
+            if self.retains_in_chapters() {
+                self.replay(
+                    &name,
+                    (id, from),
+                    &Ranges::new(),
+                    (mark, Purpose::Request),
+                    now,
+                    wakes,
+                );
+            } else if let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) {
+                chapter.replays.skip(mark);
+            }
         }
         self.mark_compacted(seek, mark);
         let waiting = self.channels.get(channel)?.unfinished();

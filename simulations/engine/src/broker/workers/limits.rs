@@ -119,13 +119,24 @@ impl WorkerLedger {
         ttls.any(|ttl| age > nanos(delay + ttl))
     }
 
+    /// Since when a job would become a dead letter instead of being dropped. Only a fault can make
+    /// the nodes forget a failure.
+    fn spared_since(&self, number: u64, channel: u32) -> Option<u64> {
+        let job = self.jobs.get(&(number, channel))?;
+        let requeues = job.requeues.iter().map(|(at, _)| *at);
+        requeues.filter(|at| !self.faults.touch(*at)).chain(job.returned_at).min()
+    }
+
+    /// W4: whether a policy may have dropped a job for good.
+    pub(super) fn may_be_dropped_by_policy(&self, number: u64, channel: u32) -> bool {
+        self.spared_since(number, channel).is_none()
+            && self.may_have_been_dropped(number, channel, u64::MAX)
+    }
+
     /// Whether a policy may have dropped a job before `until`. Its record must have expired, or its
     /// queue must have been over its limit, which W10 checks.
-    pub(super) fn may_be_dropped_by_policy(&self, number: u64, channel: u32, until: u64) -> bool {
-        // These become dead letters. Only a fault can make the nodes forget a failure.
-        let is_spared = self.jobs.get(&(number, channel)).is_some_and(|job| {
-            job.returned_at.is_some() || job.requeues.iter().any(|(at, _)| !self.faults.touch(*at))
-        });
+    pub(super) fn may_have_been_dropped(&self, number: u64, channel: u32, until: u64) -> bool {
+        let until = self.spared_since(number, channel).map_or(until, |since| since.min(until));
         let overflows = self.policies.iter().any(|it| it.overflow == Some(Overflow::DropOldest));
         let sent_at = self.messages[&number].sent_at;
         let is_meant = |(at, of): &(u64, Option<u32>)| {
@@ -133,7 +144,7 @@ impl WorkerLedger {
                 && (sent_at..until).contains(at)
                 && (overflows || self.may_have_expired(number, *at))
         };
-        !is_spared && self.drops.iter().rev().any(is_meant)
+        self.drops.iter().rev().any(is_meant)
     }
 
     /// W9: checks the age of a message that `node` hands to a connection.
@@ -151,8 +162,7 @@ impl WorkerLedger {
         let ttls = Option::<Vec<_>>::from_iter(self.policies.iter().map(|rules| rules.message_ttl));
         let Some(ttl) = ttls.and_then(|all| all.into_iter().max()) else { return Ok(()) };
         let published = self.messages[&number];
-        let age =
-            now.saturating_sub(published.last_stored_at.saturating_add(nanos(published.delay)));
+        let age = now.saturating_sub(published.last_record_at + nanos(published.delay));
         if age <= nanos(ttl) + SKEW_NS_MAX || self.count_replays(number, channel) > 0 {
             return Ok(());
         }
