@@ -399,8 +399,7 @@ impl WorkerLedger {
     /// Notes that a node has taken all dead letters of a channel back, with these new `ids`.
     pub(crate) fn returned(&mut self, channel: u32, ids: impl Iterator<Item = u64>, now: u64) {
         let name = super::names::channel(channel);
-        let letters = Vec::from_iter(self.letters.extract_if(.., |letter| letter.channel == name));
-        for (letter, id) in letters.into_iter().zip(ids) {
+        for (letter, id) in self.letters.extract_if(.., |letter| letter.channel == name).zip(ids) {
             let Some(number) = super::policies::number(&letter.message.body) else { continue };
             let job = self.jobs.entry((number, channel)).or_default();
             job.has_ended = false;
@@ -415,8 +414,7 @@ impl WorkerLedger {
                 job.requeues.retain(|(_, of)| *of != id);
                 self.shared_ids.insert(id);
             }
-            self.acknowledged(number, now);
-            self.recorded(&[number], now);
+            self.messages.entry(number).and_modify(|it| it.last_stored_at = now);
         }
     }
 

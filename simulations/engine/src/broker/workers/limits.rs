@@ -162,7 +162,8 @@ impl WorkerLedger {
         let ttls = Option::<Vec<_>>::from_iter(self.policies.iter().map(|rules| rules.message_ttl));
         let Some(ttl) = ttls.and_then(|all| all.into_iter().max()) else { return Ok(()) };
         let published = self.messages[&number];
-        let age = now.saturating_sub(published.last_record_at + nanos(published.delay));
+        let stored_at = published.last_stored_at.max(published.last_record_at);
+        let age = now.saturating_sub(stored_at.saturating_add(nanos(published.delay)));
         if age <= nanos(ttl) + SKEW_NS_MAX || self.count_replays(number, channel) > 0 {
             return Ok(());
         }

@@ -301,6 +301,9 @@ impl World<'_> {
         messages: &Messages,
         published: &Published,
     ) -> Result {
+        if let Some(workers) = &mut b.workers {
+            workers.recorded(&messages.numbers, self.now);
+        }
         let Some(chapter) = &published.chapter else { return Ok(()) };
         if b.named.is_some() {
             // A topic may get a home or replicas later, and its messages then move.

@@ -177,7 +177,7 @@ impl World<'_> {
         }
     }
 
-    /// Tells the ledgers of messages that a node has stored.
+    /// Tells the ledger of messages that a node has stored.
     pub(super) fn note_replayable(
         &self,
         b: &mut Brokers,
@@ -185,9 +185,6 @@ impl World<'_> {
         numbers: &[u64],
         is_deferred: bool,
     ) {
-        if let Some(workers) = &mut b.workers {
-            workers.recorded(numbers, self.now);
-        }
         if !b.plan.replays.has_retention() {
             return;
         }
