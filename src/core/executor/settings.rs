@@ -282,7 +282,6 @@ impl<H: Host> Executor<'_, H> {
     fn concerns_me(self, Learned { subject, entry, ends_pause }: &Learned) -> bool {
         let is_made_once = match subject {
             Subject::Queue(_, Aspect::Emptying | Aspect::Deletion) => true,
-            Subject::Queue(_, Aspect::Creation) => mutant!(NewMemberIgnoresCreations),
             Subject::Queue(_, Aspect::Pause) => *entry.value() == Value::Resumed && !ends_pause,
             Subject::Queue(..) | Subject::Policies => false,
         };

@@ -267,8 +267,6 @@ mutants! {
         "a drain gives the chapters of an ordered topic without replicas to different nodes",
     C42 DrainOverlooksMixedChapters Handovers
         "a drain does not wait for the retained messages of a chapter that has unfinished ones",
-    C43 NewMemberIgnoresCreations Settings
-        "a node does not create the channels that the cluster made before it joined",
     C44 GatewayKeepsChannelsLocal Settings
         "a subscription at a gateway makes its channel only at the nodes that it reaches",
 
@@ -400,7 +398,7 @@ mutants! {
     W06 StartForgetsReplicatedAttempts Everything
         "a replica that restarts forgets the attempts and delays of failed jobs",
     W07 FailoverGetsNoAttemptsFromReplicas Everything
-        "a new home that has had no replica gets the jobs without their attempts",
+        "a node that takes a chapter over does not get the attempts that it has missed",
     W08 CancelledBytesCount Everything
         "cancelled and deferred jobs count towards max_bytes, so that good jobs are dropped",
     W09 ReplaysCompactedCopies Everything

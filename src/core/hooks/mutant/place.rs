@@ -99,7 +99,6 @@ impl Mutant {
 
     const fn place_among_homes(self) -> Option<Place> {
         match self {
-            Self::NewMemberIgnoresCreations => at("51-channels-before-a-join.toml", &[]),
             Self::IgnoresHangingDisk | Self::ChoosesAnyHome => at("sick", &[]),
             // A stream stops only when its window is full, which takes many publishes.
             Self::StreamWaitsForBlockedTopic => {
@@ -113,6 +112,8 @@ impl Mutant {
 
     const fn place_in_everything(self) -> Option<Place> {
         let overrides: &[&str] = match self {
+            // The attempts come with the first records too, so a node seldom lacks them.
+            Self::FailoverGetsNoAttemptsFromReplicas => return None,
             Self::CancelledBytesCount
             | Self::ReplaysCompactedCopies
             | Self::LeaseMatchesAnyTimestamp => &[MANY_OPERATIONS],

@@ -430,15 +430,16 @@ fn a_node_that_has_refused_its_first_records_gets_the_attempts_again() {
 
 #[test]
 fn a_failover_does_not_take_the_answer_to_an_earlier_question_for_its_own() {
-    let mut pair = Pair::with_records(3);
-    let (channel, failed) = pair.fail_job();
-    pair.replica.send_status(NOW, WRITER, &pair.chapter, StatusKind::Ask);
-    pair.replica.begin_term(NOW, &pair.chapter, "the test says so");
-    pair.exchange_frames();
-
-    let replica = &pair.replica.replicas[&pair.chapter];
-    assert!(replica.is_primary());
-    assert_eq!(replica.prior_attempts().get(&channel), Some(&failed));
+    let rule_holds = || {
+        let mut pair = Pair::with_records(3);
+        let (channel, failed) = pair.fail_job();
+        pair.replica.send_status(NOW, WRITER, &pair.chapter, StatusKind::Ask);
+        pair.replica.begin_term(NOW, &pair.chapter, "the test says so");
+        pair.exchange_frames();
+        let replica = &pair.replica.replicas[&pair.chapter];
+        replica.is_primary() && replica.prior_attempts().get(&channel) == Some(&failed)
+    };
+    check(rule_holds, Mutant::FailoverGetsNoAttemptsFromReplicas);
 }
 
 #[test]
