@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
-use grapevine_hooks::decision;
+use grapevine_hooks::{decision, mutant};
 use grapevine_protocol::Moment;
 
 use super::Replicator;
@@ -143,6 +143,7 @@ impl Replicator {
     /// Handles the news that another node had given this one up. The cluster may have finished and
     /// forgotten its chapters, so each replica is old until another node knows it.
     pub(super) fn receive_forgotten(&mut self, now: Moment, from: NodeId) {
+        mutant!(DeliversOldReplicas, return);
         // A node that was away may have forgotten all those that were not.
         if matches!(self.contact.phase, Phase::InTouch) {
             return;
