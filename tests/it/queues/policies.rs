@@ -26,6 +26,7 @@ fn finished_messages_come_again_after_a_seek_and_a_restart() {
     drop(consumer);
     node.post_ok("/channel/seek?topic=t&channel=c&to=oldest", b"");
     node.restart();
+    node.wait_for_stat("t", "c", "depth", 3);
     assert_eq!(shown(&node, "t", "c"), first);
     let mut consumer = node.consumer("t", "c", 1);
     assert_eq!((0..3).map(|_| consumer.take()).collect::<Vec<_>>(), first);

@@ -136,6 +136,10 @@ fn a_silent_zone_refuses_no_publish_and_status_names_the_messages_in_one_zone() 
 fn a_job_is_cancelled_while_one_of_three_replicas_is_down() {
     let mut cluster = cluster_with_job(3, "once = '1h'\nreplicas = 3");
     let home = primary(&cluster);
+    eventually("all have the job", || {
+        let has_it = |it: &Nsqd| it.get("/replicas?topic=t").json()["chapters"][0].is_object();
+        cluster.nodes.iter().all(has_it)
+    });
     cluster.nodes[(home + 1) % 3].kill();
     assert_eq!(cancel(&cluster.nodes[home]), 200);
 }

@@ -29,17 +29,13 @@ async fn seconds_left(bench: &Bench) -> i64 {
 }
 
 #[tokio::test]
-async fn a_receipt_from_before_a_replay_answers_nothing() {
+async fn a_running_job_keeps_its_receipt_over_a_seek() {
     let bench = Bench::new().await;
     bench.ask("POST", "/pub?topic=t", "x").await;
-    let old = take(&bench, "c").await.remove(0);
+    let receipt = take(&bench, "c").await.remove(0);
     document(&bench, "POST", "/channel/seek?topic=t&channel=c&to=oldest").await;
-    let new = take(&bench, "c").await.remove(0);
-    for verb in ["touch", "requeue", "finish"] {
-        let answer = bench.post(&format!("/message/{verb}?receipt={old}")).await;
-        assert!(answer.starts_with("404 "), "{verb}: {answer}");
-    }
-    assert_eq!(bench.post(&format!("/message/finish?receipt={new}")).await, DONE);
+    assert_eq!(take(&bench, "c").await, [""; 0]);
+    assert_eq!(bench.post(&format!("/message/finish?receipt={receipt}")).await, DONE);
 }
 
 #[tokio::test]

@@ -44,14 +44,13 @@ async fn a_channel_shows_its_messages_and_keeps_them() {
 }
 
 #[tokio::test]
-async fn a_channel_goes_where_it_is_told_and_a_new_one_may_begin_in_the_past() {
+async fn a_seek_drops_what_it_is_told_and_replays_nothing_without_a_retention() {
     let bench = Bench::new().await;
     bench.post("/topic/create?topic=t").await;
     bench.post("/channel/create?topic=t&channel=old").await;
-    bench.ask("POST", "/mpub?topic=t", "one\ntwo").await;
     assert_eq!(bench.post("/channel/create?topic=t&channel=c&from=oldest").await, "200 ");
-    let both = of(&[("waiting", "one"), ("waiting", "two")]);
-    assert_eq!(peek(&bench, "").await, both);
+    bench.ask("POST", "/mpub?topic=t", "one\ntwo").await;
+    assert_eq!(peek(&bench, "").await, of(&[("waiting", "one"), ("waiting", "two")]));
     for method in ["GET", "POST"] {
         let moved = bench.ask(method, "/channel/seek?topic=t&channel=c&to=newest", "").await;
         assert_eq!(moved, r#"200 {"again":0,"dropped":2,"waiting":0,"timestamp":0}"#, "{method}");
@@ -60,8 +59,8 @@ async fn a_channel_goes_where_it_is_told_and_a_new_one_may_begin_in_the_past() {
     assert_eq!(bench.post("/channel/create?topic=t&channel=c&from=oldest").await, "200 ");
     assert_eq!(peek(&bench, "").await, [], "it was there");
     let moved = bench.post("/channel/seek?topic=t&channel=c&to=1h").await;
-    assert!(moved.starts_with(r#"200 {"again":2,"dropped":0,"waiting":2,"#), "{moved}");
-    assert_eq!(peek(&bench, "").await, both);
+    assert!(moved.starts_with(r#"200 {"again":0,"dropped":0,"waiting":0,"#), "{moved}");
+    assert_eq!(peek(&bench, "").await, []);
     for (path, status, code) in [
         ("/channel/seek?topic=t&channel=c", 400, "MISSING_ARG_TO"),
         ("/channel/seek?topic=t&channel=c&to=2200-01-01T00:00:00Z", 400, "TIME_IS_IN_THE_FUTURE"),
