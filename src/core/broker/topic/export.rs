@@ -275,9 +275,10 @@ impl<D: Disk> Topic<D> {
         if matches!(export.messages(), Messages::Pending(copy) if copy.is_compacted()) {
             known.channels.insert(Reader::Compacted, Ranges::all());
         }
-        // The originals have had these replays. A list without readers must stay empty.
+        // A list without readers must stay empty.
         if self.retains_in_chapters() && !known.channels.is_empty() {
-            known.channels.extend(self.replays.earlier());
+            let has_finished = matches!(export.messages(), Messages::Retained(_));
+            known.channels.extend(self.replays.earlier(has_finished));
         }
         Some(known)
     }

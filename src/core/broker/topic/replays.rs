@@ -25,6 +25,8 @@ const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(300);
 pub(crate) struct TopicReplays {
     /// The replays that are older than any chapter which this node begins from now on.
     earlier: Vec<ReplayMark>,
+    /// Those of them that retained messages of the own log get after their export.
+    owed_to_own_log: Vec<ReplayMark>,
     /// The channels whose replay waits for retained messages, each with the end of that wait.
     waiting: BTreeMap<ChannelName, Moment>,
 }
@@ -37,9 +39,17 @@ impl TopicReplays {
         }
     }
 
-    /// The entries with those marks, for a chapter that an export writes.
-    pub(crate) fn earlier(&self) -> Finished {
-        finished_replays(self.earlier.iter().copied())
+    /// The entries with those marks, for a chapter that an export writes. If it `has_finished`
+    /// messages, it must still get the replays that these have missed in the own log.
+    pub(crate) fn earlier(&self, has_finished: bool) -> Finished {
+        let is_owed = |mark: &ReplayMark| has_finished && self.owed_to_own_log.contains(mark);
+        finished_replays(self.earlier.iter().copied().filter(|mark| !is_owed(mark)))
+    }
+
+    /// Notes a replay that has passed the own log over.
+    pub(super) fn owe_to_own_log(&mut self, mark: ReplayMark) {
+        self.owed_to_own_log.retain(|it| self.earlier.contains(it));
+        self.owed_to_own_log.push(mark);
     }
 
     /// Whether a channel must deliver nothing for now, if it has `in_order`.

@@ -270,6 +270,9 @@ impl<D: Disk> Topic<D> {
                 chapter.replays.skip(mark);
             }
         }
+        if self.retains_in_chapters() && seek.coverage == Coverage::AllLogs {
+            self.replays.owe_to_own_log(mark);
+        }
         self.mark_compacted(seek, mark);
         let waiting = self.channels.get(channel)?.unfinished();
         let again = waiting.saturating_sub(kept);
