@@ -18,9 +18,6 @@ use crate::world::{World, nanos};
 /// nodes ask each other ever less often, in the end every 64 s.
 const FORGET: Duration = Duration::from_secs(110);
 
-/// The time that a thawed node waits for a silent one, and a round more.
-const ASKING_TIME_MAX: Duration = Duration::from_secs(4);
-
 impl World<'_> {
     /// Checks a delivery from any chapter of a topic.
     pub(super) fn check_replicated_delivery(
@@ -134,15 +131,6 @@ impl World<'_> {
         })
     }
 
-    /// Whether a node that has stood still waits for the answers of the others, and still may.
-    fn is_asking_after_freeze(&self, process: &Process, index: usize) -> bool {
-        let until = self.nodes[index].resumed_at + nanos(ASKING_TIME_MAX);
-        let now = self.broker_now(index).mono;
-        let is_asking =
-            process.replication.as_ref().is_some_and(|it| !it.replicas().is_up_to_date(now));
-        is_asking && self.now < until
-    }
-
     /// Q7: checks a channel in which a consumer has credit, and no pull is scheduled.
     pub(super) fn has_no_free_key(
         &self,
@@ -164,7 +152,6 @@ impl World<'_> {
             || host.leaving == Leaving::Stops
             || reports.iter().any(|report| report.is_suspended || report.damaged > 0)
             || self.now < host.keys_busy_until
-            || self.is_asking_after_freeze(process, index)
             // The rule cannot tell which damage the broker has met so far.
             || host.has_lost_data;
         if is_held_back || is_held_up {
