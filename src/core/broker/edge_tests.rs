@@ -78,6 +78,23 @@ pub(crate) fn channel(topic: &mut Topic<MemoryDisk>, name: &str) {
     assert!(topic.create_channel(&name, NOW, &mut Wakes::default()));
 }
 
+/// A consumer without a sample rate or a zone.
+pub(crate) fn plain(
+    id: ConsumerId,
+    signal: Arc<dyn Signal>,
+    timeout: Duration,
+) -> ConsumerSettings {
+    ConsumerSettings {
+        id,
+        signal,
+        msg_timeout: timeout,
+        sample_rate: 0,
+        locality: Locality::Global,
+        is_topology_aware: false,
+        seed: 1,
+    }
+}
+
 pub(crate) fn consumer(
     topic: &mut Topic<MemoryDisk>,
     channel: &str,
@@ -85,15 +102,7 @@ pub(crate) fn consumer(
     rdy: u64,
 ) -> Arc<Woken> {
     let signal = Arc::new(Woken::default());
-    let settings = ConsumerSettings {
-        id,
-        signal: Arc::clone(&signal) as Arc<dyn Signal>,
-        msg_timeout: MINUTE,
-        sample_rate: 0,
-        locality: Locality::Global,
-        is_topology_aware: false,
-        seed: 1,
-    };
+    let settings = plain(id, Arc::clone(&signal) as Arc<dyn Signal>, MINUTE);
     topic.subscribe(channel, settings).expect("subscribes");
     topic.set_ready(channel, id, rdy);
     signal

@@ -73,15 +73,8 @@ fn topic(
     core.set_policies(&policies(is_ordered, is_retained));
     for channel in CHANNELS {
         core.create_channel(&ChannelName::new(channel).unwrap(), now, &mut Wakes::default());
-        let consumer = ConsumerSettings {
-            id: BY,
-            signal: Arc::new(Woken::default()),
-            msg_timeout: Duration::from_secs(1 << 20),
-            sample_rate: 0,
-            locality: Locality::Global,
-            is_topology_aware: false,
-            seed: 1,
-        };
+        let consumer =
+            crate::edge_tests::plain(BY, Arc::new(Woken::default()), Duration::from_secs(1 << 20));
         core.subscribe(channel, consumer).unwrap();
         core.set_ready(channel, BY, 1000);
     }

@@ -8,9 +8,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Batch, CacheBudget, Log, LogOptions, MemoryDisk, Mode};
 
 use crate::edge_tests::settings;
-use crate::{
-    ConsumerId, ConsumerSettings, IdSource, Locality, Now, PullLimits, Signal, Topic, Wakes,
-};
+use crate::{ConsumerId, IdSource, Now, PullLimits, Signal, Topic, Wakes};
 
 const HANGING: usize = 0;
 const IDLE: usize = 1;
@@ -55,15 +53,11 @@ impl Bench {
         topic.create_channel(&ChannelName::new("c").unwrap(), at(0), &mut Wakes::default());
         let flags = [Arc::<Flag>::default(), Arc::default(), Arc::default()];
         for (consumer, flag) in flags.iter().enumerate() {
-            let settings = ConsumerSettings {
-                id: id(consumer),
-                signal: Arc::clone(flag) as Arc<dyn Signal>,
-                msg_timeout: Duration::from_millis(TIMEOUT_MS),
-                sample_rate: 0,
-                locality: Locality::Global,
-                is_topology_aware: false,
-                seed: 1,
-            };
+            let settings = crate::edge_tests::plain(
+                id(consumer),
+                Arc::clone(flag) as Arc<dyn Signal>,
+                Duration::from_millis(TIMEOUT_MS),
+            );
             topic.subscribe("c", settings).unwrap();
         }
         topic.set_ready("c", id(HANGING), 1);

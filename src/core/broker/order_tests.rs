@@ -189,15 +189,7 @@ fn load(
     topic.save(now, &Owner);
     let signal = Arc::new(Woken::default());
     let msg_timeout = Duration::from_secs(1 << 20);
-    let consumer = ConsumerSettings {
-        id: BY,
-        signal,
-        msg_timeout,
-        sample_rate: 0,
-        locality: Locality::Global,
-        is_topology_aware: false,
-        seed: 1,
-    };
+    let consumer = crate::edge_tests::plain(BY, signal, msg_timeout);
     topic.lock().subscribe("c", consumer).unwrap();
     topic.lock().set_ready("c", BY, 100);
     topic

@@ -182,12 +182,12 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use grapevine_protocol::{ChannelName, Moment, TopicName};
+    use grapevine_protocol::{Moment, TopicName};
     use grapevine_storage::{Batch, CacheBudget, Log, LogOptions, MemoryDisk, Mode};
 
     use super::*;
-    use crate::edge_tests::settings;
-    use crate::{ConsumerSettings, IdSource, Locality};
+    use crate::IdSource;
+    use crate::edge_tests::{channel, consumer, settings};
 
     const BY: ConsumerId = ConsumerId(1);
     const NOW: Now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
@@ -201,19 +201,8 @@ mod tests {
         let log = Log::open(MemoryDisk::default(), options).expect("a memory disk opens").0;
         let name = TopicName::new("t").expect("valid");
         let mut topic = Topic::new(name, log, settings(100));
-        let channel = ChannelName::new("c").expect("valid");
-        topic.create_channel(&channel, NOW, &mut Wakes::default());
-        let consumer = ConsumerSettings {
-            id: BY,
-            signal: Arc::new(crate::edge_tests::Woken::default()),
-            msg_timeout: Duration::from_secs(60),
-            sample_rate: 0,
-            locality: Locality::Global,
-            is_topology_aware: false,
-            seed: 1,
-        };
-        topic.subscribe("c", consumer).expect("subscribes");
-        topic.set_ready("c", BY, rdy);
+        channel(&mut topic, "c");
+        consumer(&mut topic, "c", BY, rdy);
         topic
     }
 

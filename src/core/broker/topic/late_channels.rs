@@ -283,8 +283,8 @@ impl<D: Disk> Topic<D> {
             if let Some(chapter) = chapter.filter(|it| !it.is_retained()) {
                 chapter.retain_from(from.seq, high_watermark.seq);
             }
-            let received = Ranges::from_iter(received_from.map(|seq| (seq, u64::MAX)));
-            self.replay(name, (id, from), &received, (mark, Purpose::CatchUp), now, wakes);
+            let received = &Ranges::from_iter(received_from.map(|seq| (seq, u64::MAX)));
+            self.replay(name, (id, from), mark, Purpose::CatchUp { received }, now, wakes);
         } else if self.channels.get(name).is_some_and(|it| it.cursors().get(id).is_some()) {
             let until = received_from.unwrap_or(end.unwrap_or(high_watermark).seq);
             self.fill_gap(name, (id, from), until, now, wakes)?;

@@ -267,7 +267,7 @@ mod tests {
 
     use super::*;
     use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, topic_named};
-    use crate::{ConsumerSettings, Delivery, IdSource, Locality, PullLimits, Wakes};
+    use crate::{Delivery, IdSource, PullLimits, Wakes};
 
     const BY: ConsumerId = ConsumerId(7);
     const LIMITS: PeekLimits = PeekLimits { messages_max: 10, body_bytes_max: 4 };
@@ -282,15 +282,7 @@ mod tests {
         let mut topic = topic_named("t", &MemoryDisk::default(), 100);
         let ids = IdSource::new(1, 0);
         channel(&mut topic, "c");
-        let settings = ConsumerSettings {
-            id: BY,
-            signal: std::sync::Arc::new(Woken::default()),
-            msg_timeout: MINUTE,
-            sample_rate: 0,
-            locality: Locality::Global,
-            is_topology_aware: false,
-            seed: 1,
-        };
+        let settings = crate::edge_tests::plain(BY, std::sync::Arc::new(Woken::default()), MINUTE);
         topic.subscribe("c", settings).expect("subscribes");
         topic.set_ready("c", BY, 2);
         publish(&mut topic, &ids, &["held", "back"], 0);

@@ -60,11 +60,13 @@ impl TopicReplays {
 
 /// Why a channel gets the finished records of a chapter.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Purpose {
+pub(super) enum Purpose<'a> {
     /// An operator has asked for them.
     Request,
-    /// It has come late, and has missed them.
-    CatchUp,
+    /// Another primary has begun to replay them, and is `done` with some.
+    Adoption { done: &'a Ranges },
+    /// It has come late, and has missed all but the `received` ones.
+    CatchUp { received: &'a Ranges },
 }
 
 impl<D: Disk> Topic<D> {
@@ -132,14 +134,14 @@ impl<D: Disk> Topic<D> {
         finished.without(&chapter.left_out_of_replay(from.seq)).without(&records.skipped())
     }
 
-    /// Gives a channel the retained records of a chapter again, from a position on and without the
-    /// `spared` ones. Its replicas hear of that with the next updates.
+    /// Gives a channel the retained records of a chapter again, from a position on. Its replicas
+    /// hear of that with the next updates.
     pub(super) fn replay(
         &mut self,
         name: &ChannelName,
         (id, from): (LogId, Position),
-        spared: &Ranges,
-        (mark, purpose): (ReplayMark, Purpose),
+        mark: ReplayMark,
+        purpose: Purpose<'_>,
         now: Now,
         wakes: &mut Wakes,
     ) {
@@ -147,6 +149,10 @@ impl<D: Disk> Topic<D> {
         self.collect_updates();
         let Some(channel) = self.channels.get(name).filter(|_| !name.is_ephemeral()) else {
             return;
+        };
+        let spared = match purpose {
+            Purpose::Request => &Ranges::new(),
+            Purpose::Adoption { done: spared } | Purpose::CatchUp { received: spared } => spared,
         };
         let records = self.replayable(channel, id, from).without(spared);
         let retains = self.retains_in_chapters();
@@ -162,7 +168,9 @@ impl<D: Disk> Topic<D> {
             // The retention may be newer than the chapter's last updates.
             chapter.retain_from(log.records.start().seq, end.seq);
         }
-        if chapter.role != Role::Primary || !chapter.is_retained() {
+        // Without a retention, a chapter keeps finished messages only for a late channel.
+        let is_refused = !retains && matches!(purpose, Purpose::Request);
+        if chapter.role != Role::Primary || !chapter.is_retained() || is_refused {
             return chapter.replays.skip(mark);
         }
 
@@ -170,8 +178,8 @@ impl<D: Disk> Topic<D> {
         left_out.union(spared);
         chapter.begin_replay(name, left_out, end.seq, mark);
         let requested = match purpose {
-            Purpose::Request => records.clone(),
-            Purpose::CatchUp => {
+            Purpose::Request | Purpose::Adoption { .. } => records.clone(),
+            Purpose::CatchUp { .. } => {
                 chapter.mark_catch_up(mark);
                 Ranges::new()
             }
@@ -210,6 +218,6 @@ impl<D: Disk> Topic<D> {
         // If the log cannot be read, it is better to begin too early.
         let first = find_record(&mut log.records, done.first_missing(0)).unwrap_or_default();
         let from = first.max(log.records.start()).min(log.high_watermark);
-        self.replay(&channel, (id, from), done, (mark, Purpose::Request), now, wakes);
+        self.replay(&channel, (id, from), mark, Purpose::Adoption { done }, now, wakes);
     }
 }

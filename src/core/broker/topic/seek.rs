@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{ChapterName, Disk, LogId, Position, Ranges, Record, ReplayMark};
+use grapevine_storage::{ChapterName, Disk, LogId, Position, Record, ReplayMark};
 
 use super::replays::Purpose;
 use crate::channel::Ends;
@@ -256,19 +256,7 @@ impl<D: Disk> Topic<D> {
 
         let mark = seek.mark.unwrap_or_else(|| ReplayMark::new(&name, now.wall));
         for (id, from) in self.targets(seek) {
-            // Without a retention, a chapter keeps finished messages only for a late channel.
-            if self.retains_in_chapters() {
-                self.replay(
-                    &name,
-                    (id, from),
-                    &Ranges::new(),
-                    (mark, Purpose::Request),
-                    now,
-                    wakes,
-                );
-            } else if let Some(chapter) = self.logs.get_mut(id).and_then(|it| it.chapter.as_mut()) {
-                chapter.replays.skip(mark);
-            }
+            self.replay(&name, (id, from), mark, Purpose::Request, now, wakes);
         }
         if self.retains_in_chapters() && seek.coverage == Coverage::AllLogs {
             self.replays.owe_to_own_log(mark);
