@@ -9,7 +9,7 @@ use crate::broker::named::NamedTopics;
 pub use crate::broker::named::RETRY_PAUSE;
 use crate::broker::observer::{Observer, Place, Received};
 use crate::broker::{self, LocalTopic};
-use crate::plan::{BrokerPlan, NamedTopic, Plan};
+use crate::plan::{BrokerPlan, NamedTopic, Plan, named_max_in_flight};
 use crate::results::Results;
 use crate::rng::Domain;
 use crate::world::nanos;
@@ -55,10 +55,14 @@ impl RealClients {
         let deployment = broker.deployment.as_ref()?;
         let rng = Domain::new(plan.seed, "broker");
         let simulated = broker::clients(deployment.topics.len() as u32, plan.nodes, &broker, rng);
+        // A library shares its `max_in_flight` among its connections.
+        let stock =
+            broker.stock.map(|it| it.max_in_flight.unwrap_or(named_max_in_flight(plan.nodes)));
+        let ready = stock.map(|max_in_flight| (max_in_flight / plan.nodes).max(1) as u64);
         let consumers = simulated.consumers.iter().map(|it| Consumer {
             topic: it.topic,
             channel: it.channel,
-            ready: it.rdy,
+            ready: ready.unwrap_or(it.rdy),
         });
         Some(Self {
             named: NamedTopics::new(plan, deployment).with_rate_max(REAL_RATE_MAX),

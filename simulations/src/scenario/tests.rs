@@ -493,3 +493,11 @@ fn the_schema_has_the_words_and_the_keys_that_the_program_reads() {
         assert!(code.concat().contains(&format!("\"{key}\"")), "{key} is not read");
     }
 }
+
+#[test]
+fn real_consumers_may_hold_as_many_messages_as_the_simulated_ones() {
+    let text = "schema = 2\ncluster.nodes = 4\nbroker.topic = [{ name = 't' }]\nrun.end = '20s'\n";
+    let plan = Scenario::parse(text, "x.toml").expect("it is valid").plan(1);
+    let clients = crate::real_clients::RealClients::new(&plan).expect("it names a topic");
+    assert_eq!(clients.consumers()[0].ready, 50, "`nsq_tail` has a max_in_flight of 200");
+}
