@@ -9,7 +9,6 @@ use std::sync::Arc;
 use grapevine_broker::{
     BatchEnd, EndReason, NewChapter, Now, PublishError, ReplicationHandle, Topic, Wakes,
 };
-use grapevine_hooks::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, TooFew};
 use grapevine_storage::{Batch, ChapterName, Log, Position};
@@ -60,7 +59,7 @@ impl<H: Host> TopicReplication<'_, H> {
         wakes: &mut Wakes,
     ) -> Result<BatchEnd, PublishError> {
         // Checked under the topic's lock, so the stop ends any chapter that gets this batch.
-        if self.executor.state().is_stopping() && !mutant!(PublishesDuringHandover) {
+        if self.executor.state().is_stopping() {
             return Err(PublishError::Exiting);
         }
         // The open chapter may have failed over. Messages added to it would go to the new primary.

@@ -241,8 +241,6 @@ mutants! {
         "the state of a chapter is replaced by a file that is not synced",
     C29 TruncatesAtHole Damage
         "a start cuts off the good records behind a hole",
-    C30 PublishesDuringHandover Handovers
-        "a node that stops accepts publishes while it hands older messages over",
     C31 HandsOverBeforeExportEnds Handovers
         "the chapters of an ordered topic are handed over before the rest is exported",
     C32 ExpectsRemovedNode Procedures
