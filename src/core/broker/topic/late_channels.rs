@@ -221,9 +221,10 @@ impl<D: Disk> Topic<D> {
     ) -> io::Result<()> {
         let lacks_channel = |_, log: &TopicLog<D>| {
             let Some(chapter) = &log.chapter else { return false };
-            // A listed channel has had all of a backlog, but may have joined another chapter late.
-            // If it is new here, it was listed and finished at another node.
-            let may_lack_beginning = !chapter.began_as_backlog && gap.until.is_some();
+            // A listed channel has had all of a backlog, unless it has come late itself. If it is
+            // new here, it was listed and finished at another node.
+            let has_backlog = chapter.began_as_backlog && chapter.received_from(name).is_none();
+            let may_lack_beginning = !has_backlog && gap.until.is_some();
             !chapter.is_listed(name) || may_lack_beginning
         };
         for id in self.logs.oldest_first(lacks_channel) {
@@ -272,16 +273,17 @@ impl<D: Disk> Topic<D> {
             return Ok(());
         }
 
-        let high_watermark = log.high_watermark;
+        let (start, high_watermark) = (log.records.start(), log.high_watermark);
         if chapter.role == Role::Primary {
             // A chapter takes each mark once, and a coarse clock gives two gaps the same time.
             let mut marks = (now.wall..).map(|at| ReplayMark::new(name, at));
             let mark =
                 marks.find(|it| !chapter.replays.contains(*it)).expect("a chapter has few marks");
-            // Without a policy, this retention ends with the replay.
+            // Without a policy, this retention ends with the replay. It cannot be extended, and the
+            // channel may turn out to be older.
             let chapter = self.logs.get_mut(id).and_then(|log| log.chapter.as_mut());
             if let Some(chapter) = chapter.filter(|it| !it.is_retained()) {
-                chapter.retain_from(from.seq, high_watermark.seq);
+                chapter.retain_from(start.seq, high_watermark.seq);
             }
             let received = &Ranges::from_iter(received_from.map(|seq| (seq, u64::MAX)));
             self.replay(name, (id, from), mark, Purpose::CatchUp { received }, now, wakes);

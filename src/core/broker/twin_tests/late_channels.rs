@@ -114,3 +114,18 @@ fn what_a_late_channel_has_missed_expires_here_and_at_the_next_primary() {
     assert_eq!(take(&node.successor(now), "late", now), ["young"]);
     assert_eq!(take(&node, "late", now), ["young"]);
 }
+
+#[test]
+fn a_channel_that_turns_out_to_be_older_gets_the_rest_of_a_backlog() {
+    let mut node = Node::new(true, &Arc::default());
+    publish(&mut node, "first", NOW);
+    publish(&mut node, "second", later(NOW, 2 * MINUTE));
+    channel(&mut node.lock(), "prompt");
+
+    // A second request to create the channel arrives before the news of its first subscription.
+    let now = later(NOW, 3 * MINUTE);
+    let late = LateChannel::new(ChannelName::new("late").unwrap(), later(NOW, MINUTE).wall);
+    node.lock().add_late_channels(&[late], now, &mut Wakes::default());
+    add_late_channel(&node, now);
+    assert_eq!(take(&node, "late", now), ["first", "second"]);
+}
