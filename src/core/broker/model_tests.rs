@@ -12,19 +12,11 @@ use grapevine_storage::{
 };
 use proptest::prelude::*;
 
-use crate::edge_tests::Owner;
 use crate::edge_tests::settings;
+use crate::edge_tests::{Owner, Woken, plain};
 use crate::{
-    ConsumerId, ConsumerSettings, FileOptions, IdSource, Locality, Now, PullLimits, Signal,
-    StoredTopic, Topic, Wakes,
+    ConsumerId, ConsumerSettings, FileOptions, IdSource, Now, PullLimits, StoredTopic, Topic, Wakes,
 };
-
-struct Quiet;
-
-impl Signal for Quiet {
-    fn wake(&self) {}
-    fn close(&self) {}
-}
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -536,15 +528,9 @@ fn pull(
     let by = ConsumerId(u64::from(consumer));
     let now = world.now;
     if joined.insert((channel, consumer)) {
-        let settings = ConsumerSettings {
-            id: by,
-            signal: Arc::new(Quiet),
-            msg_timeout: Duration::from_millis(MSG_TIMEOUT_MS.unsigned_abs()),
-            sample_rate: 0,
-            locality: Locality::Global,
-            is_topology_aware: true,
-            seed: 1,
-        };
+        let timeout = Duration::from_millis(MSG_TIMEOUT_MS.unsigned_abs());
+        let usual = plain(by, Arc::new(Woken::default()), timeout);
+        let settings = ConsumerSettings { is_topology_aware: true, ..usual };
         world.topic().subscribe(&name, settings).expect("subscribes");
     }
     world.topic().set_ready(&name, by, rdy.into());

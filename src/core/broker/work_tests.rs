@@ -7,9 +7,7 @@ use grapevine_storage::MemoryDisk;
 
 use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, topic_named};
 use crate::steps::steps_of;
-use crate::{
-    ConsumerId, ConsumerSettings, IdSource, Locality, Now, PullLimits, Signal, Topic, Wakes,
-};
+use crate::{ConsumerId, ConsumerSettings, IdSource, Locality, Now, PullLimits, Topic, Wakes};
 
 const LIMITS: PullLimits = PullLimits { messages_max: 1, bytes_max: 1 };
 
@@ -27,13 +25,9 @@ fn waiting(channel_name: &str, count: u64, mem_queue_size: u64) -> Topic<MemoryD
     channel(&mut topic, channel_name);
     for id in 0..count {
         let settings = ConsumerSettings {
-            id: ConsumerId(id),
-            signal: Arc::new(Woken::default()) as Arc<dyn Signal>,
-            msg_timeout: MINUTE,
-            sample_rate: 0,
             locality: [Locality::Zone, Locality::Region, Locality::Global][id as usize % 3],
             is_topology_aware: true,
-            seed: 1,
+            ..crate::edge_tests::plain(ConsumerId(id), Arc::new(Woken::default()), MINUTE)
         };
         topic.subscribe(channel_name, settings).expect("subscribes");
         topic.set_ready(channel_name, ConsumerId(id), 1);

@@ -71,6 +71,7 @@ impl<H: Host> Executor<'_, H> {
             Output::StopDelivery(chapter) => self.stop_delivery(&chapter),
             Output::Updated { chapter, channels } => self.apply_updates(&chapter, &channels),
             Output::End(chapter) => self.end(&chapter),
+            Output::SettingChanged(subject) => self.setting_changed(&subject),
             Output::HomeChanged { topic, change } => self.home_changed(&topic, change),
             Output::NodeMissing { topic, node } => {
                 warn!(%topic, %node, "in_order and once do not cover a node out of reach");

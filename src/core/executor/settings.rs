@@ -306,6 +306,12 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
+    /// Follows an entry that the replicator has taken from a frame.
+    pub(crate) fn setting_changed(self, subject: &Subject) {
+        self.note_unsaved(subject);
+        self.follow(subject, None);
+    }
+
     /// Applies the entry for a subject to this node. An emptying or a deletion has a `cutoff`.
     fn follow(self, subject: &Subject, cutoff: Option<Cutoff>) {
         let Subject::Queue(queue, aspect) = subject else {

@@ -34,6 +34,7 @@ pub use self::comparison::{
 };
 use self::digest::Digest;
 pub use self::encoding::{SECTION_BYTES_MAX, Section, decode_changes, encode_changes};
+pub(crate) use self::encoding::{encode_node_request, node_request_of};
 pub use self::entry::{Aspect, Entry, PolicyText, Subject, Value};
 pub use self::queue::Queue;
 pub use self::replay::Replay;

@@ -13,6 +13,7 @@ use grapevine_storage::{
 };
 
 use crate::chapter::{Chapter, ChapterState};
+use crate::cluster_settings::Subject;
 use crate::home_role::{HomeChange, HomeProgress};
 use crate::replicator::home::DedupIds;
 use crate::salvage::{SalvageJob, Salvaged};
@@ -503,6 +504,9 @@ pub enum Output {
     },
     /// End a chapter: the next message begins another one. Answer with [`Input::Ended`].
     End(Chapter),
+    /// A frame has brought a new entry of the [settings](crate::Replicator::settings). Apply it,
+    /// and store it for the next start.
+    SettingChanged(Subject),
     /// This node has another role or pending action for a topic. Answer an action with
     /// [`Input::HomeProgress`], again and again until it is done.
     HomeChanged {

@@ -71,11 +71,11 @@ pub(crate) enum Payload<'a> {
     Stored { end: WireCursor },
     /// The sender cannot write. Records before `end` are written.
     Full { end: WireCursor },
-    /// A copy of a cluster setting, which only revision 12 sends. It is ignored.
+    /// A copy of a replication factor, which only revision 12 sends. It is ignored.
     FactorSetting { at: u64, node: NodeId, factor: u8 },
     /// Earlier deliveries without their versions, from and for nodes of revision 12.
     BareAttempts { channel: &'a str, prior_attempts: Vec<WireAttempt> },
-    /// Another kind of such a copy.
+    /// A pause or a deletion of the topic at a single node.
     Setting { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
     /// The last record of the sender's replica.
     LastRecord { at: WireCursor, checksum: u32 },

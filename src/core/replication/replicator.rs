@@ -414,6 +414,7 @@ impl Replicator {
         self.note_running(node, epoch);
 
         self.announce_revision(node);
+        self.send_all_settings(node);
         let is_concerned = |replica: &Replica| {
             replica.role() == Role::Candidate
                 || replica.term().primary == node

@@ -286,7 +286,8 @@ impl Driver {
             Output::HomeChanged { .. }
             | Output::AddIds { .. }
             | Output::AddRetries { .. }
-            | Output::ReadIds(_) => true,
+            | Output::ReadIds(_)
+            | Output::SettingChanged(_) => true,
             other => other.is_file_work(),
         }
     }

@@ -197,7 +197,7 @@ fn encode_line(queue: &Queue, aspect: Aspect, entry: &Entry) -> String {
 
 /// A request at a single node, as its file and the frames of replication have it: a key and a flag.
 /// Returns `None` for all other entries.
-fn encode_node_request<'a>(
+pub(crate) fn encode_node_request<'a>(
     queue: &'a Queue,
     aspect: Aspect,
     value: &Value,
@@ -213,7 +213,7 @@ fn encode_node_request<'a>(
 }
 
 /// Reads what [`encode_node_request`] wrote.
-fn node_request_of(topic: TopicName, key: &str, flag: bool) -> Option<(Subject, Value)> {
+pub(crate) fn node_request_of(topic: TopicName, key: &str, flag: bool) -> Option<(Subject, Value)> {
     if key == NODE_DELETION {
         let value = if flag { Value::Kept } else { Value::Deleted };
         return Some((Queue::new(topic, None).subject(Aspect::NodeDeletion), value));

@@ -74,6 +74,7 @@ impl Output {
             Self::Send { .. }
             | Self::Close { .. }
             | Self::HangUp(_)
+            | Self::SettingChanged(_)
             | Self::HomeChanged { .. }
             | Self::NodeMissing { .. }
             | Self::NodeReturned { .. }

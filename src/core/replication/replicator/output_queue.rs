@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 
+use crate::cluster_settings::Queue;
 use crate::events::Output;
 
 /// The outputs of a replicator, in order.
@@ -25,6 +26,7 @@ impl Output {
             | Self::ReadIds(topic)
             | Self::SaveIds(topic)
             | Self::ForgetIds(topic) => Some(topic),
+            Self::SettingChanged(subject) => subject.queue().map(Queue::topic),
             other => other.chapter().map(|chapter| &chapter.topic),
         }
     }

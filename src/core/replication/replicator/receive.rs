@@ -15,6 +15,7 @@ use super::replica::{Admission, FinishedMark, Replica, Role};
 use super::replicate::SPAN_BYTES_MAX;
 use super::stream::{Run, Stream};
 use crate::chapter::{Chapter, ChapterState};
+use crate::cluster_settings::{Entry, node_request_of};
 use crate::events::Output;
 use crate::frame::{
     Frame, FrameError, Notice, Payload, REVISION_MIN, StatePart, StatusKind, Updates, span,
@@ -220,7 +221,8 @@ impl Replicator {
                 let all = prior_attempts.into_iter().map(|it| (it, 0, 0)).collect();
                 self.receive_attempts(&chapter, channel, all, Some(from))?
             }
-            Payload::Home(_)
+            Payload::Setting { .. }
+            | Payload::Home(_)
             | Payload::DedupIds { .. }
             | Payload::Retries { .. }
             | Payload::Leases { .. }
@@ -239,15 +241,12 @@ impl Replicator {
             }
             Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
-            Payload::Bundle(_) | Payload::Unused | Payload::Removed => {
-                return Err(FrameError::OutOfSequence);
-            }
             about_nodes => self.handle_node_payload(now, from, about_nodes)?,
         }
         Ok(())
     }
 
-    /// Handles a frame about its sender, or about other nodes.
+    /// Handles a frame about its sender or other nodes, or one that means nothing here.
     fn handle_node_payload(
         &mut self,
         now: Moment,
@@ -266,7 +265,10 @@ impl Replicator {
             Payload::Forgotten => self.receive_forgotten(now, from),
             Payload::HasLeft => self.stream_of_frame(from).has_left = true,
             Payload::LeftNodes(nodes) => self.receive_left_nodes(now, &nodes)?,
-            Payload::Setting { .. } | Payload::FactorSetting { .. } => {}
+            Payload::FactorSetting { .. } => {}
+            Payload::Bundle(_) | Payload::Unused | Payload::Removed => {
+                return Err(FrameError::OutOfSequence);
+            }
             _ => unreachable!("the caller handles frames about chapters and topics"),
         }
         Ok(())
@@ -286,6 +288,11 @@ impl Replicator {
         payload: Payload<'_>,
     ) -> Result<(), FrameError> {
         match payload {
+            Payload::Setting { at, node, subject, is_paused } => {
+                let (subject, value) =
+                    node_request_of(topic, subject, is_paused).ok_or(FrameError::Name)?;
+                self.receive_setting(now, subject, &Entry::new(at, node, value));
+            }
             Payload::Home(status) => self.receive_home_status(now, from, &topic, status)?,
             Payload::DedupIds { oldest, youngest, bytes } => {
                 let ids = DedupIds::decode(oldest, youngest, bytes)?;

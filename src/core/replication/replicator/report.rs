@@ -334,11 +334,8 @@ impl Replicator {
     /// another one. They are by topic, and only those whose primary is this node.
     pub fn messages_in_one_zone(&self) -> BTreeMap<TopicName, u64> {
         let mut all = BTreeMap::new();
-        if !self
-            .liveness
-            .in_other_zones()
-            .any(|it| self.expects(it) && !self.liveness.is_draining(it))
-        {
+        let stays = |node| self.expects(node) && !self.liveness.is_draining(node);
+        if !self.liveness.in_other_zones().any(stays) {
             return all;
         }
         for (chapter, replica) in self.replicas.iter().filter(|(_, it)| it.is_primary()) {
@@ -351,12 +348,9 @@ impl Replicator {
                 ends.map(|(_, end)| end.seq).max().unwrap_or(0)
             };
             let messages = replica.count_unfinished(end_in(false), end_in(true));
-            let wants_replicas = self.factor_of(chapter, replica) > 1;
-            if messages > 0
-                && wants_replicas
-                && !is_on_its_way
-                && self.may_leave_zone(&chapter.topic)
-            {
+            let wants_zone =
+                self.factor_of(chapter, replica) > 1 && self.may_leave_zone(&chapter.topic);
+            if messages > 0 && wants_zone && !is_on_its_way {
                 *all.entry(chapter.topic.clone()).or_default() += messages;
             }
         }

@@ -241,6 +241,7 @@ impl World {
             | Output::Compare { .. }
             | Output::Resume(_)
             | Output::HangUp(_)
+            | Output::SettingChanged(_)
             | Output::LeasesChanged { .. }
             | Output::SaveProgress { .. }
             | Output::Salvage(_) => Ok(()),
