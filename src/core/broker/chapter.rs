@@ -50,9 +50,8 @@ pub(crate) struct ChapterInfo {
     pub(crate) is_of_this_process: bool,
     /// Whether this process still appends to the chapter.
     pub(crate) is_open: bool,
-    /// The chapter's saved state shows the records below this seq as finished. Only their files may
-    /// be removed, because the next start treats any other gap as damage.
-    pub(crate) free_below: u64,
+    /// The chapter's saved state has shown the records below this seq as finished.
+    saved_as_finished: u64,
     /// Whether a handover has stopped the deliveries.
     pub(crate) is_suspended: bool,
     /// The handover that is waiting until no message of the chapter is in flight.
@@ -108,7 +107,7 @@ impl ChapterInfo {
             began_as_backlog,
             is_of_this_process: false,
             is_open: false,
-            free_below: 0,
+            saved_as_finished: 0,
             is_suspended: false,
             waits_for_answers: None,
             given_up: Ranges::new(),
@@ -174,6 +173,18 @@ impl ChapterInfo {
         if self.is_retained() {
             self.updates.finished.push((Reader::Retention, repeat_marks::marks(repeats)));
         }
+    }
+
+    /// Notes that the chapter's saved state shows the records below `seq` as finished.
+    pub(crate) fn note_saved_as_finished(&mut self, seq: u64) {
+        self.saved_as_finished = self.saved_as_finished.max(seq);
+    }
+
+    /// Only the files below this seq may be removed, because the next start treats any other gap as
+    /// damage.
+    pub(crate) fn free_below(&self) -> u64 {
+        // A late channel may have begun to retain records after the state was saved.
+        self.saved_as_finished.min(self.retained_from.unwrap_or(u64::MAX))
     }
 
     /// Whether the replicas retain the chapter too.

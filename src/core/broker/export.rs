@@ -87,6 +87,8 @@ impl Share {
         if let Some(cursor) = channel.cursors().get(log_id).filter(|it| it.depth() > 0) {
             needed.insert(cursor.next.seq, cursor.end.seq);
             needed = needed.without(&cursor.skipped());
+            // A late channel may have come just before the other nodes forgot the chapter.
+            needed.union(&cursor.replay_todo());
         }
         let seq_of = |it: &PendingMessage| (it.log_id == log_id).then_some(it.position.seq);
         // A consumer may have got a message since the chapter was chosen.

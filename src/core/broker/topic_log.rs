@@ -118,11 +118,12 @@ impl<D: Disk> TopicLog<D> {
         else {
             return floor;
         };
-        if floor.seq <= chapter.free_below {
+        let free_below = chapter.free_below();
+        if floor.seq <= free_below {
             return floor;
         }
         let firsts = self.records.segments().into_iter().map(|segment| segment.first);
-        firsts.take_while(|first| first.seq <= chapter.free_below).last().unwrap_or_default()
+        firsts.take_while(|first| first.seq <= free_below).last().unwrap_or_default()
     }
 
     /// The size of its backlog.

@@ -420,7 +420,7 @@ impl<D: Disk> Topic<D> {
     pub fn free_chapter(&mut self, name: ChapterName, seq: u64) {
         let log = self.logs.id_of(name).and_then(|id| self.logs.get_mut(id));
         if let Some(chapter) = log.and_then(|log| log.chapter.as_mut()) {
-            chapter.free_below = chapter.free_below.max(seq);
+            chapter.note_saved_as_finished(seq);
         }
     }
 

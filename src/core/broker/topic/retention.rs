@@ -72,7 +72,7 @@ impl<D: Disk> Topic<D> {
     /// Takes the files out of a retained chapter that its saved state no longer needs.
     pub(crate) fn release_expired(&mut self, id: LogId) -> Option<Forgotten<D>> {
         let TopicLog { records, chapter, .. } = self.logs.get_mut(id)?;
-        let below = chapter.as_ref().filter(|chapter| chapter.is_retained())?.free_below;
+        let below = chapter.as_ref().filter(|chapter| chapter.is_retained())?.free_below();
         records.give_up_last();
         let segments = records.release_before(below);
         let disk = records.disk().clone();

@@ -1,7 +1,9 @@
 //! Cases in which a channel comes late to the messages of chapters.
 
+use grapevine_storage::ChapterName;
+
 use super::*;
-use crate::edge_tests::{channel, drain};
+use crate::edge_tests::{Owner, channel, drain};
 use crate::{EndReason, HoldReview, LateChannel};
 
 fn publish(node: &mut Node, body: &str, now: Now) {
@@ -82,6 +84,46 @@ fn the_hold_keeps_a_finished_chapter_until_it_ends() {
     node.round(false, now);
     node.forget(now);
     assert_eq!(node.lock().chapter_names(), []);
+}
+
+/// A primary that holds a finished chapter, whose messages a late channel has just been given.
+fn catching_up_in_a_finished_chapter() -> (Node, ChapterName, Now) {
+    let mut node = Node::new(true, &Arc::default());
+    let review = HoldReview { silence: Some(MINUTE), held_bytes: 0, free_bytes: u64::MAX };
+    node.lock().settings().hold.review(NOW.mono, review);
+    channel(&mut node.lock(), "old");
+    for _ in 0..10 {
+        publish(&mut node, "missed", NOW);
+    }
+    take(&node, "old", NOW);
+    node.forget(NOW);
+    node.lock().end_chapters(EndReason::Stall);
+
+    let now = later(NOW, MINUTE);
+    add_late_channel(&node, now);
+    let name = node.lock().chapter_names()[0];
+    (node, name, now)
+}
+
+#[test]
+fn a_catch_up_goes_on_if_the_other_nodes_forget_its_chapter_before_they_hear_of_it() {
+    let (node, name, _) = catching_up_in_a_finished_chapter();
+    node.lock().forget_chapter(name, &mut Wakes::default());
+
+    let known = node.lock().state_of_forgotten(name).unwrap();
+    let firsts = Vec::from_iter(known.listed().map(|(_, finished)| finished.first_missing(0)));
+    assert_eq!(firsts, [0, 10], "for the channels late and old");
+}
+
+#[test]
+fn a_primary_that_loses_its_chapter_keeps_the_files_of_a_catch_up() {
+    let (mut node, name, now) = catching_up_in_a_finished_chapter();
+    node.report_updates();
+    node.lock().demote_chapter(name);
+    node.round(true, now);
+    node.topic.close_chapter(name, true, &mut Wakes::default(), &Owner).unwrap();
+
+    assert_eq!(take(&node.successor(now), "late", now), ["missed"; 10]);
 }
 
 #[test]
