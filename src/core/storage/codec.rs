@@ -179,7 +179,11 @@ impl<'a> Decoder<'a> {
         if count > (self.0.len() / item_bytes) as u64 {
             return Err(DecodeError::Malformed);
         }
-        (0..count).map(|_| read(self)).collect()
+        let mut items = Vec::with_capacity(count as usize);
+        for _ in 0..count {
+            items.push(read(self)?);
+        }
+        Ok(items)
     }
 
     /// Fails if bytes are left.

@@ -84,7 +84,8 @@ impl<D: Disk> Journal<D> {
             }
             let bytes = journal.disk.read(file).map_err(|error| of_file(file, error))?;
             let bytes = bytes.unwrap_or_default();
-            let (number, mut found) = read::read(file, &bytes)?;
+            let len = bytes.len() as u64;
+            let (number, mut found) = read::read(file, bytes)?;
             journal.number = journal.number.max(number);
             flaws.append(&mut found.flaws);
             if found.topic.is_none() {
@@ -97,7 +98,7 @@ impl<D: Disk> Journal<D> {
                 ));
             }
             let is_sound = file == JOURNAL_FILE && flaws.is_empty() && !has_format_1;
-            journal.bytes = is_sound.then_some(bytes.len() as u64);
+            journal.bytes = is_sound.then_some(len);
             return Ok((journal, Found { flaws, ..found }));
         }
         let mut found = format_1::read(&journal.disk, &names)?;

@@ -74,7 +74,7 @@ impl Channel {
 
         let mut pending_ahead = 0;
         let mut unfinished = log.skipped();
-        for mut message in merged(pending, records) {
+        for mut message in merged(pending, records).into_iter().map(Unfinished::from) {
             let seq = message.saved.position.seq;
             unfinished.insert(seq, seq + 1);
             if !is_in(log, &message.saved) || finished.contains(seq) {
@@ -196,11 +196,11 @@ impl Channel {
 }
 
 /// The messages of the journal and of the log, each once, in the order of the log.
-fn merged(journal: Vec<SavedMessage>, records: Vec<SavedMessage>) -> Vec<Unfinished> {
-    let mut all = Vec::from_iter(journal.into_iter().chain(records).map(Unfinished::from));
-    all.sort_by_key(|it| (it.saved.position, std::cmp::Reverse(it.saved.attempts)));
-    all.dedup_by_key(|it| it.saved.position);
-    all
+fn merged(mut journal: Vec<SavedMessage>, records: Vec<SavedMessage>) -> Vec<SavedMessage> {
+    journal.extend(records);
+    journal.sort_by_key(|it| (it.position, std::cmp::Reverse(it.attempts)));
+    journal.dedup_by_key(|it| it.position);
+    journal
 }
 
 impl From<SavedMessage> for Unfinished {

@@ -161,16 +161,15 @@ impl Channel {
     ) -> Self {
         let mut channel = Self::new(logs.own.high_watermark, settings, now);
         channel.is_dirty = state.is_none();
-        let SavedChannel { is_paused, began_at, cursors, pending } = state.unwrap_or_default();
+        let SavedChannel { is_paused, began_at, cursors, mut pending } = state.unwrap_or_default();
         channel.is_paused = is_paused;
         channel.began_at = began_at;
         let to_inactive = |(id, cursor)| (id, InactiveCursor { cursor, pending: Vec::new() });
         channel.inactive = cursors.into_iter().map(to_inactive).collect();
         let mut of_own = channel.inactive.remove(&LogId::OWN).unwrap_or_default();
         channel.inactive.retain(|id, _| is_inactive(id));
-        for pending in pending {
+        for pending in pending.extract_if(.., |it| it.log_id != LogId::OWN) {
             match (pending.log_id, logs.get(LogId::COMPACTED)) {
-                (LogId::OWN, _) => of_own.pending.push(pending),
                 (LogId::COMPACTED, Some(compacted)) if is_in(&compacted.records, &pending) => {
                     channel.take_in_saved(pending, now)
                 }
@@ -182,7 +181,9 @@ impl Channel {
                 }
             }
         }
+        of_own.pending = pending;
         channel.note_copies();
+
         let cursor = ChannelCursor::new(Age::default(), logs.own.high_watermark);
         let own = RestoredLog { id: LogId::OWN, records: &logs.own.records, deferred };
         channel.attach(own, cursor, of_own, Progress::default(), now);

@@ -1,6 +1,6 @@
 //! Reads a journal, also a damaged one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::{FRAME_HEAD_BYTES, HEADER_BYTES, MAGIC};
@@ -15,13 +15,19 @@ use crate::saved::{
 #[derive(Default)]
 struct Channel {
     state: Option<SavedChannel>,
-    /// The pending messages by log and seq, from the first changes on.
-    pending: Option<BTreeMap<(LogId, u64), SavedMessage>>,
+    /// What the frames since the last whole state say of the pending messages, oldest first.
+    changes: Vec<Changes>,
     /// The ends of the jumps by log and first seq, from the first changes on.
     jumps: Option<BTreeMap<LogId, BTreeMap<u64, Position>>>,
     /// Set if a frame is lost since the channel was written whole: the end of the compacted log
     /// before that frame. Later changes do not count, as they may build on the lost ones.
     stale_from: Option<Position>,
+}
+
+/// The pending messages of one frame. A map of all would take three times their memory.
+struct Changes {
+    left: Vec<(LogId, u64)>,
+    pending: Vec<SavedMessage>,
 }
 
 /// The state after the frames so far.
@@ -34,7 +40,7 @@ struct Replay {
 }
 
 /// Returns the number of the file, and its state. Without any good frame that has no topic.
-pub(super) fn read(file: &str, bytes: &[u8]) -> io::Result<(u32, Found)> {
+pub(super) fn read(file: &str, bytes: Vec<u8>) -> io::Result<(u32, Found)> {
     let mut replay = Replay::default();
     let headers = bytes.chunks(HEADER_BYTES).take(2);
     let numbers = Vec::from_iter(headers.map(|header| Decoder::sealed(header, MAGIC)?.u32()));
@@ -64,6 +70,8 @@ pub(super) fn read(file: &str, bytes: &[u8]) -> io::Result<(u32, Found)> {
         }
         at += len;
     }
+    // With millions of deferred messages, the file and the result together would be the peak.
+    drop(bytes);
     Ok((number, replay.finish()))
 }
 
@@ -107,9 +115,9 @@ impl Replay {
     }
 
     fn finish(mut self) -> Found {
-        for (name, Channel { mut state, pending, jumps, stale_from }) in self.channels {
-            if let (Some(state), Some(pending)) = (&mut state, pending) {
-                state.pending = pending.into_values().collect();
+        for (name, Channel { mut state, changes, jumps, stale_from }) in self.channels {
+            if let Some(state) = state.as_mut().filter(|_| !changes.is_empty()) {
+                state.pending = pending_after(std::mem::take(&mut state.pending), changes);
             }
             for (log_id, ends) in jumps.unwrap_or_default() {
                 if let Some(cursor) = state.as_mut().and_then(|it| it.cursors.get_mut(&log_id)) {
@@ -131,13 +139,7 @@ impl Channel {
             return;
         };
         let Some(state) = self.state.as_mut().filter(|_| self.stale_from.is_none()) else { return };
-        let by_record = |pending: SavedMessage| ((pending.log_id, pending.position.seq), pending);
-        let pending =
-            self.pending.get_or_insert_with(|| state.pending.drain(..).map(by_record).collect());
-        for record in &left {
-            pending.remove(record);
-        }
-        pending.extend(new.pending.into_iter().map(by_record));
+        self.changes.push(Changes { left, pending: new.pending });
         state.is_paused = new.is_paused;
         state.began_at = new.began_at;
         let jumps = self.jumps.get_or_insert_with(|| {
@@ -148,6 +150,22 @@ impl Channel {
         add_jumps(jumps, &new.cursors);
         state.cursors = new.cursors;
     }
+}
+
+/// The messages that are pending after a `whole` state and its changes, by log and seq.
+fn pending_after(whole: Vec<SavedMessage>, changes: Vec<Changes>) -> Vec<SavedMessage> {
+    let record = |message: &SavedMessage| (message.log_id, message.position.seq);
+    let mut left_later = BTreeSet::new();
+    let mut all = Vec::new();
+    let whole = Changes { left: Vec::new(), pending: whole };
+    for Changes { left, pending } in changes.into_iter().rev().chain([whole]) {
+        all.extend(pending.into_iter().rev().filter(|it| !left_later.contains(&record(it))));
+        left_later.extend(left);
+    }
+    // The sort is stable, so the newest entry of a record stays.
+    all.sort_by_key(record);
+    all.dedup_by_key(|it| record(it));
+    all
 }
 
 /// Adds the jumps of `cursors` to the earlier ones, and drops those that the cursors have passed.
