@@ -100,15 +100,15 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     }
     data_path.check_format().map_err(failed)?;
     let redo = data_path.read_shared_log().map_err(failed)?;
-    let is_log_damaged = redo.is_damaged();
+    let log_fault = redo.fault();
     if flags.repair {
-        recover_shared_log(&data_path).and_then(|()| data_path.mark_format()).map_err(failed)?;
+        recover_shared_log(&data_path).and_then(|_| data_path.mark_format()).map_err(failed)?;
     } else {
         data_path.preview_redo(redo);
     }
     let mut found = small_files::check(&data_path, flags.repair).map_err(failed)?;
-    if is_log_damaged {
-        terminal::out("shared log: damaged; messages from just before the crash may be missing\n");
+    if let Some(fault) = log_fault {
+        terminal::out(&format!("{fault}; messages from just before the crash may be missing\n"));
         found.own += 1;
     }
     if data_path.is_backup() {

@@ -49,6 +49,8 @@ pub(crate) fn make(registry: &Registry) -> Result<Manifest, BackupError> {
     let written = write_topics(registry).map(|()| backup.fix_moment());
     cache.set_write_through(false);
     written?;
+    // The copy lacks the shared log, and only a sync tells whether the system has dropped pages.
+    registry.settle_files()?;
     registry.hold_compaction(COMPACTION_HOLD);
     let time = unix_seconds();
     let copy = DataPath::open(backup.write(&LEFT_OUT)?).map_err(io::Error::other)?;

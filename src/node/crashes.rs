@@ -1,11 +1,11 @@
-//! Notices that the node crashes again and again, although a supervisor restarts it each time.
+//! Notices that the node has crashed, whether it does so again and again, and what it may have lost.
 //!
 //! A file lists the starts since the last clean stop. So each start but the first follows a crash.
 
 use std::sync::OnceLock;
 
 use grapevine_admin::words::lasted;
-use grapevine_storage::{DataPath, SmallFile};
+use grapevine_storage::{DataPath, SharedLogFault, SmallFile};
 use tracing::warn;
 
 /// So many crashes within [`WINDOW_SECONDS`] are a trouble.
@@ -15,9 +15,16 @@ const WINDOW_SECONDS: u64 = 600;
 /// Most starts in the file.
 const STARTS_MAX: usize = 100;
 
-/// The Unix seconds of the starts that followed a crash.
+/// For how long a possible loss is a trouble. Nothing can repair it, but somebody must see it.
+const LOSS_SECONDS: u64 = 24 * 3600;
+
+/// What this process has learnt at its start. Times are Unix seconds.
 #[derive(Debug, Default)]
-pub(crate) struct Crashes(OnceLock<Vec<u64>>);
+pub(crate) struct Crashes {
+    /// The starts that followed a crash.
+    starts: OnceLock<Vec<u64>>,
+    loss: OnceLock<(SharedLogFault, u64)>,
+}
 
 impl Crashes {
     /// Adds this start to the file. A failure costs only the trouble, so the node goes on.
@@ -32,10 +39,29 @@ impl Crashes {
         starts.push(now);
         starts.drain(..starts.len().saturating_sub(STARTS_MAX));
         files.save(SmallFile::Starts, serde_json::to_vec(&starts).unwrap_or_default(), false);
-        self.0.get_or_init(|| starts.split_off(1));
+        self.starts.get_or_init(|| starts.split_off(1));
         if let Some(sentence) = self.trouble(now) {
             warn!("this node {sentence}");
         }
+    }
+
+    /// Whether the last process has ended without a clean stop.
+    pub(crate) fn follows_crash(&self) -> bool {
+        self.starts.get().is_some_and(|starts| !starts.is_empty())
+    }
+
+    /// Notes that the shared log of the last process was not whole.
+    pub(crate) fn note_loss(&self, fault: SharedLogFault, now: u64) {
+        self.loss.get_or_init(|| (fault, now));
+    }
+
+    /// A sentence about that, without the node's name.
+    pub(crate) fn loss_trouble(&self, now: u64) -> Option<String> {
+        let (fault, _) = self.loss.get().filter(|(_, at)| now.abs_diff(*at) < LOSS_SECONDS)?;
+        Some(format!(
+            "Its start has found that {fault}. Messages from just before its crash may be lost, \
+             unless another node has a replica."
+        ))
     }
 
     /// Removes the file, which works on a full disk too.
@@ -45,7 +71,8 @@ impl Crashes {
 
     /// A sentence without the node's name, if it has crashed too often.
     pub(crate) fn trouble(&self, now: u64) -> Option<String> {
-        let recent = self.0.get()?.iter().filter(|at| now.abs_diff(**at) < WINDOW_SECONDS).count();
+        let recent =
+            self.starts.get()?.iter().filter(|at| now.abs_diff(**at) < WINDOW_SECONDS).count();
         (recent >= CRASHES_MIN).then(|| {
             let window = lasted(WINDOW_SECONDS);
             format!("The node has crashed or was killed {recent} times within {window}.")

@@ -206,7 +206,15 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
         loading.data_path().check_format().map_err(StartError::Load)?;
         node.crashes.note_start(loading.data_path(), unix_seconds());
         node.peer_reports.load_stops();
-        loading.recover_shared_log().map_err(StartError::Load)?;
+        if let Some(fault) = loading.recover_shared_log().map_err(StartError::Load)? {
+            node.crashes.note_loss(fault, unix_seconds());
+        }
+        // Later syncs cover only what this process writes, but its messages depend on all it finds.
+        if node.crashes.follows_crash()
+            && let Err(error) = loading.data_path().sync_after_crash()
+        {
+            warn!(%error, "cannot sync what the last process has written");
+        }
         backup::clean_up(loading);
         import::import_data_path(loading.data_path(), loading.ids(), &limits, loading.startup())?;
         match loading.data_path().mark_format() {

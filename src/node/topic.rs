@@ -400,9 +400,9 @@ impl Topic {
         // First, or a publish could begin a chapter after all were deleted.
         self.is_exiting.store(true, Ordering::Release);
         self.change(|core, _, _| drop(core.exit()));
-        let deleted = self.core.delete(|| {
+        let deleted = self.core.delete(|is_durable| {
             if let Some(dir) = &self.dir
-                && let Err(error) = dir.remove_all()
+                && let Err(error) = dir.remove_all(is_durable)
             {
                 error!(topic = %self.name, %error, "cannot remove the topic's files");
             }

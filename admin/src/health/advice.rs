@@ -125,7 +125,7 @@ impl Kind {
 
     const fn advice_on_replicas(self) -> &'static str {
         match self {
-            Self::Damaged => "Start the nodes that have the other replicas, and check the disk.",
+            Self::Damaged => "Check the disk, and start any nodes that have other replicas.",
             Self::Replicas => "If a node is down, start it. If a disk is full, free space on it.",
             Self::ReplicasDiffer => {
                 "Give all nodes the same -replicas, or set the replication factor in a policy."

@@ -68,7 +68,7 @@ kinds! {
     Link "link" Warning "link problem";
     Crashes "crashes" Warning "keeps crashing";
     Clock "clock" Warning "clock skew";
-    Damaged "damaged" Warning "damaged replica";
+    Damaged "damaged" Warning "damaged data";
     Replicas "copies" Warning "under-replicated";
     ReplicasDiffer "replicas_differ" Warning "replicas differ";
     SafetyDiffers "safety_differs" Warning "safety differs";

@@ -310,13 +310,14 @@ impl<D: Disk> StoredTopic<D> {
         (channel.is_ephemeral() && has_others()) || self.save(now, owner)
     }
 
-    /// Refuses all operations from now on, and calls `remove` for the files.
-    pub fn delete(&self, remove: impl FnOnce()) -> Deleted {
+    /// Refuses all operations from now on, and calls `remove` for the files. Its argument says
+    /// whether the removal must be synced.
+    pub fn delete(&self, remove: impl FnOnce(bool)) -> Deleted {
         let deleted = self.lock().exit();
         let mut files = self.files.lock();
         files.is_gone = true;
         self.is_deleted.store(true, Ordering::SeqCst);
-        remove();
+        remove(self.options.is_fsync && !mutant!(DeletesWithoutSync));
         deleted
     }
 
@@ -937,7 +938,7 @@ mod tests {
         let owner = Owner::default();
         let topic = topic(&files, Mode::WriteThrough);
         publish(&topic);
-        topic.delete(|| {
+        topic.delete(|_| {
             for name in files.log.list().unwrap().iter() {
                 files.log.remove(name).unwrap();
             }

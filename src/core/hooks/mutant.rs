@@ -348,6 +348,14 @@ mutants! {
         "the shared log keeps the entries of a file that is cut, or replaced by a new one",
     L03 TrustsFileAfterFailedSettling SharedLog
         "after a failed sync of a file, a second sync frees its entries in the shared log",
+    L04 OverlooksMissingSharedLog SharedLog
+        "a start does not notice that a file of the shared log is missing or shortened",
+    L05 TrustsDroppedPages SharedLog
+        "a reader skips records as damaged that the shared log still has",
+    L06 DeletesWithoutSync SharedLog
+        "the removal of a deleted topic is not synced",
+    L07 SkipsSyncAfterCrash SharedLog
+        "a start takes what a killed process has written for synced",
 
     G01 HoldsNoHangingConsumer Gateways
         "a message that has timed out goes back to its hanging consumer, while another is idle",

@@ -25,7 +25,7 @@ use crate::files::{
 };
 use crate::own_files::is_own;
 use crate::reserve::RESERVE_FILE;
-use crate::shared_log::SHARED_LOG_FILES;
+use crate::shared_log::{LENGTH_MARK_FILES, SHARED_LOG_FILES};
 use crate::snapshot::copy_file;
 
 const BACKUP_DIR: &str = "backup";
@@ -175,7 +175,9 @@ impl NewBackup<'_> {
         }
         // These files are replaced whole, and none must be as old as the topics.
         // All are read through the page cache, so they are whole without the shared log.
-        let left_out = [left_out, &[RESERVE_FILE, MANIFEST_FILE], &SHARED_LOG_FILES].concat();
+        let left_out =
+            [left_out, &[RESERVE_FILE, MANIFEST_FILE], &SHARED_LOG_FILES, &LENGTH_MARK_FILES]
+                .concat();
         copy_files(data_path.dir(), &self.dir, |it| is_own(it) && !left_out.contains(&it))?;
         checked_files::complete_writes(&DirDisk::new(&self.dir))?;
         data_path.snapshots().copy_growing()?;

@@ -154,7 +154,11 @@ impl Blocks {
         let (i, wanted) = self.empty_block_for(segment, from, extent, floor_offset);
         let block = &mut self.blocks[i];
         let before = block.run.buffer.len();
-        let loaded = block.fill(disk, segment, from, wanted);
+        let mut loaded = block.fill(disk, segment, from, wanted);
+        if !matches!(loaded, Ok(Loaded::Good(_))) {
+            let restored = disk.restore(&segment.name(), segment.file_offset(from.offset));
+            loaded = restored.and_then(|()| block.fill(disk, segment, from, wanted));
+        }
         if matches!(loaded, Ok(Loaded::Good(_))) {
             block.last_use = self.uses;
         }

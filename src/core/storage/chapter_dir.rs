@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use crate::data_disk::{DataDisk, SharedLogLink};
 use crate::data_path::{DataPath, of_path, remove_dir};
 use crate::disk::{Disk, of_file};
-use crate::files::{DirDisk, create_dir, names_in, sync_dir};
+use crate::files::{DirDisk, create_dir, if_found, names_in, sync_dir};
 use crate::folder_sync::FolderSync;
 use crate::open_files::OpenFiles;
 use crate::rewrite::EIO;
@@ -88,19 +88,24 @@ impl ChapterDir {
         Ok(())
     }
 
-    /// Removes the chapter with everything in it. Succeeds if there is none.
-    pub fn remove_all(&self) -> io::Result<()> {
+    /// Removes the chapter with everything in it. Succeeds if there is none. `durable`: the
+    /// removal is synced before this returns.
+    pub fn remove_all(&self, durable: bool) -> io::Result<()> {
         // The state goes last, because a start delivers records that it finds without one. The
         // newest file goes first, so that a crash leaves a shorter log and not one with a hole.
         let disk = self.disk();
         for name in disk.list()?.iter().rev().filter(|name| *name != CHAPTER_STATE_FILE) {
             drop(disk.remove(name)); // what is left makes the next step fail
         }
-        let _change = self.snapshots.before_change(&self.dir);
+        let change = self.snapshots.before_change(&self.dir);
         remove_dir(&self.dir)?;
         self.names.unsynced.lock().remove(&self.dir);
-        if let Some(topic) = self.dir.parent() {
-            drop(Wait::Likely.run(|| fs::remove_dir(topic))); // only if it was the last chapter
+        let topic = self.dir.parent().expect("a chapter lies in its topic's folder");
+        drop(Wait::Likely.run(|| fs::remove_dir(topic))); // only if it was the last chapter
+        drop(change);
+        if durable && if_found(sync_dir(topic))?.is_none() {
+            let all = topic.parent().expect("that lies in the folder of all chapters");
+            if_found(self.names.root.sync(all))?;
         }
         Ok(())
     }
@@ -170,8 +175,8 @@ mod tests {
         let pair = |topic: &str, folder: &str| (topic.to_owned(), folder.to_owned());
         assert_eq!(data_path.chapters().unwrap(), [pair("..", "a-1-1"), pair("t", "b-1-2")]);
         assert_eq!(data_path.topics().unwrap(), [""; 0], "a replica is no topic of this node");
-        for _ in 0..2 {
-            chapter.remove_all().unwrap();
+        for durable in [true, false, true] {
+            chapter.remove_all(durable).unwrap();
         }
         assert_eq!(data_path.chapters().unwrap(), [pair("t", "b-1-2")]);
     }

@@ -9,6 +9,7 @@
 //! <data>/importing/                                       see `staging`
 //! <data>/reserve                                          see `reserve`
 //! <data>/shared-log.0, shared-log.1                       see `shared_log`
+//! <data>/redo-length.0, redo-length.1                     see `shared_log`
 //! <data>/<name>                                           the node's own; see `small_files`
 //! ```
 //! `topic_folders` has the exact names of the folders of topics.
@@ -28,7 +29,8 @@ use crate::files::{DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, remove_file,
 use crate::folder_sync::FolderSync;
 use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
-use crate::small_files::SmallFiles;
+use crate::reserve::is_disk_full;
+use crate::small_files::{SmallFile, SmallFiles};
 use crate::snapshot::Snapshots;
 use crate::topic_folders::{Case, TOPIC_SUFFIX, TopicFolders, topic_of_folder};
 use crate::waiting::Wait;
@@ -175,6 +177,22 @@ impl DataPath {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Syncs what a process that has crashed may have left only in the system's memory. A file
+    /// whose write fails still reports that to its own next sync.
+    ///
+    /// # Errors
+    ///
+    /// The device's error, perhaps for another program's file.
+    pub fn sync_after_crash(&self) -> io::Result<()> {
+        match self.sync_file_system() {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                rustix::fs::sync();
+                Ok(())
+            }
+            synced => synced,
+        }
+    }
+
     /// Names of the topics that have a directory, sorted. Other entries are logged and left alone.
     pub fn topics(&self) -> io::Result<Vec<String>> {
         let dir = self.dir.join(TOPICS_DIR);
@@ -267,10 +285,17 @@ impl TopicDir {
         probed.and(removed)
     }
 
-    /// Removes the topic with everything in it. Succeeds if there is none.
-    pub fn remove_all(&self) -> io::Result<()> {
-        let _change = self.snapshots.before_change(&self.dir);
-        remove_dir(&self.dir)
+    /// Removes the topic with everything in it. Succeeds if there is none. `durable`: the removal
+    /// is synced before this returns.
+    pub fn remove_all(&self, durable: bool) -> io::Result<()> {
+        let change = self.snapshots.before_change(&self.dir);
+        remove_dir(&self.dir)?;
+        drop(change);
+        if !durable {
+            return Ok(());
+        }
+        let topics = self.dir.parent().expect("a topic lies in the folder of all topics");
+        if_found(self.topics_sync.sync(topics)).map(drop)
     }
 
     /// The directory as the disk of the topic's log.
@@ -292,10 +317,20 @@ impl TopicDir {
 
 /// Writes and removes a file in `dir`, to see whether it is also found under a name in capitals.
 fn probe_case(dir: &Path) -> io::Result<Case> {
-    replace_file(dir, PROBE_FILE, &[], false)?;
-    let ignores_case = dir.join(PROBE_FILE.to_ascii_uppercase()).exists();
+    let case_of = |name: &str| match dir.join(name.to_ascii_uppercase()).exists() {
+        true => Case::Insensitive,
+        false => Case::Sensitive,
+    };
+    match replace_file(dir, PROBE_FILE, &[], false) {
+        // Only consumers can empty a full disk, so a node that has run here must start again.
+        Err(error) if is_disk_full(&error) && dir.join(SmallFile::NodeId.name()).exists() => {
+            return Ok(case_of(SmallFile::NodeId.name()));
+        }
+        written => written?,
+    }
+    let case = case_of(PROBE_FILE);
     remove_file(&dir.join(PROBE_FILE))?;
-    Ok(if ignores_case { Case::Insensitive } else { Case::Sensitive })
+    Ok(case)
 }
 
 /// Whether syncfs(2) reports failed writes. Before Linux 5.8 it succeeds all the same.

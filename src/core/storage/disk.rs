@@ -74,6 +74,13 @@ pub trait Disk: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Writes a file's bytes again if they are on the device only in the shared log, and any of
+    /// them lie at or after `at`. Call it before bytes count as damaged, or are copied unchecked:
+    /// after a failed background write, the system may drop pages and read zeros in their place.
+    fn restore(&self, _name: &str, _at: u64) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Closes cached file handles.
     fn close_idle(&self);
 

@@ -80,6 +80,11 @@ impl<D: Disk> Disk for DryDisk<D> {
         Ok(())
     }
 
+    fn restore(&self, name: &str, at: u64) -> io::Result<()> {
+        // This changes nothing that the file was told to have.
+        self.0.restore(name, at)
+    }
+
     fn close_idle(&self) {
         self.0.close_idle();
     }

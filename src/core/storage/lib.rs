@@ -165,7 +165,9 @@ pub use saved::{
     SavedChapter, SavedCursor, SavedMessage, SavedPosition, SavedTopic,
 };
 pub use segment::SegmentInfo;
-pub use shared_log::{Redo, SharedDisk, SharedFile, SharedHandle, SharedLog, SharedLogOptions};
+pub use shared_log::{
+    Redo, SharedDisk, SharedFile, SharedHandle, SharedLog, SharedLogFault, SharedLogOptions,
+};
 pub use small_files::{SharedText, SmallFile, SmallFiles};
 pub use staging::Staging;
 pub use waiting::{Runner, Wait, set_runner};

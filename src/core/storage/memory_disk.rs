@@ -54,6 +54,8 @@ struct File {
     is_named: bool,
     /// The old content, which a power failure may restore after an unsynced replacement.
     before: Option<Vec<u8>>,
+    /// Whether a background write has failed, which the next sync reports.
+    has_error: bool,
 }
 
 impl MemoryDisk {
@@ -78,8 +80,30 @@ impl MemoryDisk {
             file.forget_lost(keep);
             file.synced = file.bytes.len();
             file.is_named = true;
+            file.has_error = false;
             is_there
         });
+    }
+
+    /// Lets the background write of all unsynced appends fail, and drops their pages. They then read
+    /// as zeros, and only the next sync of each file tells.
+    pub fn drop_unsynced_pages(&self) {
+        for file in self.state.lock().files.values_mut() {
+            file.has_error |= file.synced < file.bytes.len();
+            file.bytes[file.synced..].fill(0);
+            file.synced = file.bytes.len();
+        }
+    }
+
+    /// Syncs all files, as syncfs(2) does. It does nothing on a disk that lies or fails.
+    pub fn sync_all(&self) {
+        let mut state = self.state.lock();
+        if state.lies || state.has_bad_syncs || state.failure.is_some() {
+            return;
+        }
+        for file in state.files.values_mut() {
+            file.sync(file.bytes.len());
+        }
     }
 
     /// While set, syncs succeed but store nothing.
@@ -262,8 +286,17 @@ impl File {
         bytes
     }
 
+    /// Applies a good sync of its first `len` bytes.
+    fn sync(&mut self, len: usize) {
+        self.synced = self.synced.max(len).min(self.bytes.len());
+        self.rewritten.clear();
+        self.is_named = true;
+        self.before = None;
+    }
+
     /// Applies a failed sync to the file.
     fn lose(&mut self) {
+        self.has_error = false;
         let rewritten = std::mem::take(&mut self.rewritten);
         self.lost.extend(rewritten.into_iter().map(|(at, old)| at..at + old.len()));
         let len = self.bytes.len();
@@ -459,7 +492,13 @@ pub struct MemoryHandle {
 impl SyncHandle for MemoryHandle {
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state.lock();
-        if let Err(error) = state.sync() {
+        let has_error =
+            |(name, _): &(String, usize)| state.files.get(name).is_some_and(|it| it.has_error);
+        let synced = match self.names.iter().any(has_error) {
+            true => Err(io::Error::other("a background write failed")),
+            false => state.sync(),
+        };
+        if let Err(error) = synced {
             for (name, _) in &self.names {
                 if let Some(file) = state.files.get_mut(name) {
                     file.lose();
@@ -476,10 +515,7 @@ impl SyncHandle for MemoryHandle {
         }
         for (name, len) in &self.names {
             if let Some(file) = state.files.get_mut(name) {
-                file.synced = file.synced.max(*len).min(file.bytes.len());
-                file.rewritten.clear();
-                file.is_named = true;
-                file.before = None;
+                file.sync(*len);
             }
         }
         Ok(())

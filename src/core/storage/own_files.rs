@@ -5,7 +5,7 @@ use crate::backup::MANIFEST_FILE;
 use crate::checked_files::COPY_SUFFIX;
 use crate::files::TEMPORARY_SUFFIX;
 use crate::reserve::RESERVE_FILE;
-use crate::shared_log::SHARED_LOG_FILES;
+use crate::shared_log::{LENGTH_MARK_FILES, SHARED_LOG_FILES};
 use crate::small_files::SmallFile;
 use crate::staging::STAGING_DIR;
 
@@ -30,6 +30,7 @@ pub(crate) fn is_own(name: &str) -> bool {
     let name = name.strip_suffix(COPY_SUFFIX).unwrap_or(name);
     OTHER_NAMES.contains(&name)
         || SHARED_LOG_FILES.contains(&name)
+        || LENGTH_MARK_FILES.contains(&name)
         || SmallFile::ALL.iter().any(|file| file.name() == name)
 }
 

@@ -68,6 +68,7 @@ impl<D: Disk> Rewrite<D> {
         let name = old.name();
         let mut buffer = Vec::new();
         self.disk.len(&name)?;
+        self.disk.restore(&name, old.file_offset(new.first.offset))?;
         self.disk.append(temporary, 0, &new.encode_header())?;
         let mut offset = new.first.offset;
         while offset < new.end.offset {

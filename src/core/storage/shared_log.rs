@@ -14,6 +14,7 @@
 //! | `file` | [`SharedFile`]: one file's unsynced bytes, its entries, and its failures |
 //! | `groups`, `part` | the queue of entries, and the writes to the two files |
 //! | `format` | their bytes |
+//! | `length_mark` | the small files that let a start notice a missing or shortened log |
 //! | `redo` | [`Redo`]: reading the entries, and writing them into their files |
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ mod disk;
 mod file;
 mod format;
 mod groups;
+mod length_mark;
 mod part;
 mod redo;
 #[cfg(test)]
@@ -42,7 +44,8 @@ pub use self::file::SharedFile;
 pub(crate) use self::format::SHARED_LOG_FILES;
 use self::format::{Entry, PAGE_BYTES_MIN};
 use self::groups::Groups;
-pub use self::redo::Redo;
+pub(crate) use self::length_mark::LENGTH_MARK_FILES;
+pub use self::redo::{Redo, SharedLogFault};
 
 /// The settling for one file of the log ends when the other one is this full, at the latest.
 const FILL_AT_REUSE: f64 = 0.8;

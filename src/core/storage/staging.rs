@@ -106,7 +106,7 @@ impl Staging {
         if !target.is_empty()? {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        target.remove_all()?;
+        target.remove_all(false)?;
         create_dir(&self.data_path.dir().join(TOPICS_DIR))?;
         fs::rename(staged.path(), target.path())
     }

@@ -183,9 +183,9 @@ impl<'a> Import<'a> {
             }
             let dir = self.staging.topic_dir(name);
             // An interrupted import may have left a part of it.
-            dir.remove_all().map_err(ImportError::at(dir.path()))?;
+            dir.remove_all(false).map_err(ImportError::at(dir.path()))?;
             let imported = import_topic(name, topic, &dir, self.ids, self.limits, self.startup)
-                .inspect_err(|_| drop(dir.remove_all()))?;
+                .inspect_err(|_| drop(dir.remove_all(false)))?;
             info!(
                 topic = %name,
                 channels = topic.channels.len(),

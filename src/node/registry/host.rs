@@ -138,7 +138,7 @@ impl Host for Registry {
     }
 
     fn remove_chapter(&self, chapter: &Chapter) -> io::Result<()> {
-        self.chapter_dir(chapter).remove_all()
+        self.chapter_dir(chapter).remove_all(self.is_fsync())
     }
 
     fn small_files(&self) -> &SmallFiles<DataDisk> {

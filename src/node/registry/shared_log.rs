@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_net::task;
-use grapevine_storage::{DataPath, SharedLogOptions, is_disk_full};
+use grapevine_storage::{DataPath, SharedLogFault, SharedLogOptions, is_disk_full};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
@@ -20,14 +20,15 @@ const SETTLING_PERIOD: Duration = Duration::from_millis(200);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
 
 /// Writes what a crash has left only in the shared log into its files, and removes that log.
+/// Returns why messages may be missing all the same.
 ///
 /// # Errors
 ///
 /// The disk's error. No topic must be opened then, because it would lack acknowledged messages.
-pub fn recover_shared_log(data_path: &DataPath) -> io::Result<()> {
+pub fn recover_shared_log(data_path: &DataPath) -> io::Result<Option<SharedLogFault>> {
     let redo = data_path.read_shared_log()?;
-    if redo.is_damaged() {
-        warn!("the shared log is damaged; messages from just before the crash may be missing here");
+    if let Some(fault) = redo.fault() {
+        warn!("{fault}; messages from just before the crash may be missing here");
     }
     let paths = redo.paths();
     let failure = Mutex::new(None);
@@ -44,12 +45,12 @@ pub fn recover_shared_log(data_path: &DataPath) -> io::Result<()> {
     if !paths.is_empty() {
         info!(files = paths.len(), "recovered the last writes from the shared log");
     }
-    Ok(())
+    Ok(redo.fault())
 }
 
 impl Registry {
     /// As [`recover_shared_log`], with the help of the reserve.
-    pub(crate) fn recover_shared_log(&self) -> io::Result<()> {
+    pub(crate) fn recover_shared_log(&self) -> io::Result<Option<SharedLogFault>> {
         match recover_shared_log(&self.data_path) {
             Err(error) if is_disk_full(&error) => {
                 self.reserve.give_up();
@@ -87,16 +88,28 @@ impl Registry {
         }
     }
 
-    /// Removes the shared log, so that the next start need not read it.
-    pub(crate) fn close_shared_log(&self) {
-        let Some(log) = self.data_path.shared_log() else { return };
+    /// Syncs all files that have bytes only in the shared log.
+    pub(crate) fn settle_files(&self) -> io::Result<()> {
+        let Some(log) = self.data_path.shared_log() else { return Ok(()) };
         let files = log.unsettled_files();
         // This only saves time. Each file's own sync still reports a failed write.
         if files.len() > SINGLY_MAX {
             drop(self.data_path.sync_file_system());
         }
+        let settled = Mutex::new(Ok(()));
+        in_parallel(&files, |file| {
+            if let Err(error) = log.settle_file(file) {
+                *settled.lock() = Err(error);
+            }
+        });
+        settled.into_inner()
+    }
+
+    /// Removes the shared log, so that the next start need not read it.
+    pub(crate) fn close_shared_log(&self) {
+        let Some(log) = self.data_path.shared_log() else { return };
         // `close` tries a file again that has failed here.
-        in_parallel(&files, |file| drop(log.settle_file(file)));
+        drop(self.settle_files());
         if let Err(error) = log.close() {
             error!(%error, "cannot remove the shared log; the next start will read it");
         }

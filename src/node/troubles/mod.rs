@@ -216,6 +216,7 @@ pub(crate) fn of(node: &Node, unfinished: u64) -> Vec<OwnTrouble> {
         refused.map(|caller| (Kind::WrongKey, wrong_key(caller))),
         (!is_ok).then(|| (Kind::Storage, storage())),
         node.crashes.trouble(now).map(|text| (Kind::Crashes, text)),
+        node.crashes.loss_trouble(now).map(|text| (Kind::Damaged, text)),
         why_alone(registry).map(|text| (kind_of_solitude(node, now), text)),
         damage_trouble(registry).map(|text| (Kind::Damaged, text)),
         withheld_trouble(registry).map(|text| (Kind::HeldBack, text)),

@@ -56,6 +56,19 @@ fn a_check_sees_the_messages_in_the_shared_log_and_only_a_repair_writes_them() {
 }
 
 #[test]
+fn a_shared_log_that_was_removed_is_reported_by_the_check_the_start_and_the_troubles() {
+    let mut node = after_power_failure();
+    fs::remove_file(node.data_path().join("shared-log.0")).expect("the shared log");
+    let said = "the file shared-log.0 is missing";
+    let (code, output) = check(&node, &[]);
+    assert!(code == Some(1) && output.contains(said), "{output}");
+
+    node.launch();
+    assert!(node.log().contains(said), "{}", node.log());
+    eventually("the trouble", || node.get("/health/troubles").text().contains(said));
+}
+
+#[test]
 fn a_clean_stop_leaves_no_zeros_that_the_next_start_would_read() {
     let mut node = Nsqd::start(&["-safety=power"]);
     node.create_channel("t", "c");

@@ -47,7 +47,7 @@ impl Mutant {
             Set::Order => at("order", &[]),
             Set::Procedures => at("procedures", &[]),
             Set::Disks => at("ordinary-day", &[]),
-            Set::SharedLog => at("broker", &["broker.durability=fsync"]),
+            Set::SharedLog => self.place_among_syncs(),
             Set::Gateways => at("gateways", &[]),
             Set::Growth => at("growth", &[]),
             Set::Jobs => at("jobs", &[]),
@@ -59,6 +59,16 @@ impl Mutant {
             Set::Everything => self.place_in_everything(),
             Set::Fleet => self.place_in_fleet(),
             Set::Names | Set::Parts => None,
+        }
+    }
+
+    const fn place_among_syncs(self) -> Option<Place> {
+        match self {
+            Self::DeletesWithoutSync => {
+                at("bad-disks", &["broker.durability=fsync", MANY_OPERATIONS])
+            }
+            Self::SkipsSyncAfterCrash => at("broker", &["broker.durability=os"]),
+            _ => at("broker", &["broker.durability=fsync"]),
         }
     }
 

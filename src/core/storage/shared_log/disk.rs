@@ -193,6 +193,11 @@ impl<D: Disk> Disk for SharedDisk<D> {
         log.file(&path).is_some_and(|file| file.begin_shared_sync(log.groups()).is_some())
     }
 
+    fn restore(&self, name: &str, at: u64) -> io::Result<()> {
+        let Some((log, path)) = self.logged(name) else { return Ok(()) };
+        log.file(&path).map_or(Ok(()), |file| file.restore(at, log.groups()))
+    }
+
     fn close_idle(&self) {
         self.inner.close_idle();
     }

@@ -193,6 +193,20 @@ impl<D: Disk> SharedFile<D> {
         Ok(true)
     }
 
+    /// See [`Disk::restore`].
+    pub(super) fn restore(&self, offset: u64, groups: &Groups<D>) -> io::Result<()> {
+        mutant!(TrustsDroppedPages, return Ok(()));
+        if !self.needs_groups_through(u64::MAX) || !self.has_entries_from(offset) {
+            return Ok(());
+        }
+        // The owner must hear of the failure, which the repair below would take from the system.
+        drop(self.settle(groups));
+        let _device = self.lock_device();
+        // Even a good sync proves nothing, because Linux forgets the failures of closed files.
+        self.state.lock().needs_redo = true;
+        self.redo_after_failure(groups).map(drop)
+    }
+
     /// Whether a start would write bytes at or after `offset`.
     pub(super) fn has_entries_from(&self, offset: u64) -> bool {
         self.state.lock().entries_end > offset

@@ -9,7 +9,7 @@ use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::SharedLogOptions;
-use super::format::{Entry, Header, SHARED_LOG_FILES};
+use super::format::{Entry, Header};
 use super::part::Part;
 use crate::disk::Disk;
 use crate::waiting::Wait;
@@ -268,7 +268,7 @@ impl State {
 
 /// Both files, with the two generations after `last`.
 fn new_parts(options: &SharedLogOptions, last: u64) -> [Part; 2] {
-    [0, 1].map(|i| Part::new(SHARED_LOG_FILES[i], new_header(options, last + 1 + i as u64)))
+    [0, 1].map(|i| Part::new(i, new_header(options, last + 1 + i as u64)))
 }
 
 fn new_header(options: &SharedLogOptions, generation: u64) -> Header {

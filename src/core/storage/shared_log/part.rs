@@ -2,7 +2,8 @@
 
 use std::io;
 
-use super::format::Header;
+use super::format::{Header, SHARED_LOG_FILES};
+use super::length_mark::LengthMark;
 use crate::disk::{Disk, SyncHandle as _};
 
 /// A file grows by this many pages of real zeros. A sync within them stores no new length and no
@@ -13,6 +14,7 @@ const GROWTH_PAGES: usize = 64;
 #[derive(Debug)]
 pub(super) struct Part {
     name: &'static str,
+    mark: LengthMark,
     header: Header,
     /// Where the next group goes.
     end: usize,
@@ -25,8 +27,17 @@ pub(super) struct Part {
 }
 
 impl Part {
-    pub(super) const fn new(name: &'static str, header: Header) -> Self {
-        Self { name, header, end: header.page_bytes, len: 0, last_group: 0, may_exist: false }
+    /// The log's file with this number.
+    pub(super) const fn new(number: usize, header: Header) -> Self {
+        Self {
+            name: SHARED_LOG_FILES[number],
+            mark: LengthMark::of(number),
+            header,
+            end: header.page_bytes,
+            len: 0,
+            last_group: 0,
+            may_exist: false,
+        }
     }
 
     pub(super) const fn generation(&self) -> u64 {
@@ -56,7 +67,8 @@ impl Part {
         self.end = at + bytes.len();
         self.last_group = number;
         self.may_exist = true;
-        if self.end > self.len {
+        let grows = self.end > self.len;
+        if grows {
             self.len = self.end.next_multiple_of(self.growth_bytes());
             bytes.resize(self.len - at, 0);
         }
@@ -66,7 +78,9 @@ impl Part {
         } else {
             disk.write_in_place(self.name, at as u64, &bytes)?;
         }
-        disk.sync_handle(&[self.name]).sync()
+        disk.sync_handle(&[self.name]).sync()?;
+        // Only now, or a crash in between would look like a shortened file.
+        if grows { self.mark.write(disk, self.len, is_new) } else { Ok(()) }
     }
 
     /// Makes all groups invalid, so that the file can be filled again.
@@ -75,8 +89,12 @@ impl Part {
         disk.sync_handle(&[self.name]).sync()?;
         // Messages from a busier time must not stay in the unused rest for good.
         let used = self.end.next_multiple_of(self.growth_bytes());
-        if used < self.len && disk.truncate(self.name, used as u64).is_ok() {
+        if used < self.len {
+            // Even a write that fails may lower the mark, so the next group beyond must raise it.
             self.len = used;
+            if self.mark.write(disk, used, false).is_ok() {
+                drop(disk.truncate(self.name, used as u64));
+            }
         }
         self.header = header;
         self.end = header.page_bytes;
@@ -87,6 +105,7 @@ impl Part {
     /// Removes the file from the device.
     pub(super) fn remove<D: Disk>(&mut self, disk: &D) -> io::Result<()> {
         if self.may_exist {
+            self.mark.remove(disk)?;
             disk.remove(self.name)?;
             disk.sync_replaced(&[])?;
             self.may_exist = false;

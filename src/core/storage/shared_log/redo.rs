@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use grapevine_hooks::mutant;
+
 use super::format::{Entry, Header, SHARED_LOG_FILES};
+use super::length_mark::LengthMark;
 use crate::disk::{Disk, SyncHandle as _, of_file};
 use crate::files::if_found;
 use crate::rewrite::read_around_bad_pages;
@@ -19,10 +22,24 @@ const ATTEMPTS_MAX: usize = 3;
 pub struct Redo {
     /// The writes to each file, oldest first.
     writes: BTreeMap<String, Vec<Write>>,
-    /// Whether a group is missing that is not the last. It may have said to forget some writes.
-    is_damaged: bool,
-    /// The files of the shared log, oldest first.
-    parts: Vec<&'static str>,
+    /// Why groups may be missing. They may have said to forget some writes.
+    fault: Option<SharedLogFault>,
+    /// The numbers of the log's files that exist or should, oldest first.
+    parts: Vec<usize>,
+}
+
+/// Why a shared log may lack acknowledged writes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum SharedLogFault {
+    /// A group cannot be read, and it is not the last.
+    #[error("the shared log is damaged")]
+    Damaged,
+    /// This file is gone.
+    #[error("the file {0} is missing")]
+    Missing(&'static str),
+    /// This file has lost its end.
+    #[error("the file {0} was shortened")]
+    Shortened(&'static str),
 }
 
 #[derive(Debug)]
@@ -51,31 +68,46 @@ impl Redo {
     pub(super) fn read_for<D: Disk>(disk: &D, path: &str) -> io::Result<Self> {
         let redo = Self::read_wanted(disk, &|it| it == path)?;
         // A group that was being written meanwhile looks like damage.
-        Ok(Self { is_damaged: false, ..redo })
+        Ok(Self { fault: None, ..redo })
     }
 
     fn read_wanted<D: Disk>(disk: &D, is_wanted: &dyn Fn(&str) -> bool) -> io::Result<Self> {
+        let mut redo = Self::default();
         let mut parts = Vec::new();
-        for name in SHARED_LOG_FILES {
+        for (number, name) in SHARED_LOG_FILES.into_iter().enumerate() {
             let of_part = |error| of_file(name, error);
-            let Some(len) = if_found(disk.len(name)).map_err(of_part)? else { continue };
+            let len = if_found(disk.len(name)).map_err(of_part)?;
+            let len_min = LengthMark::of(number).read(disk)?;
+            if len.unwrap_or(0) < len_min && !mutant!(OverlooksMissingSharedLog) {
+                redo.fault = Some(match len {
+                    Some(_) => SharedLogFault::Shortened(name),
+                    None => SharedLogFault::Missing(name),
+                });
+            }
+            let Some(len) = len else {
+                redo.parts.extend((len_min > 0).then_some(number));
+                continue;
+            };
             let mut bytes = vec![0; len as usize];
             read_around_bad_pages(disk, name, 0, &mut bytes).map_err(of_part)?;
-            parts.push((name, Header::decode(&bytes).map_err(of_part)?, bytes));
+            parts.push((number, Header::decode(&bytes).map_err(of_part)?, bytes));
         }
         parts.sort_by_key(|(_, header, _)| header.map(|it| it.generation));
 
-        let mut redo = Self::default();
         let mut last_group = None;
-        for (name, header, bytes) in parts {
-            redo.parts.push(name);
+        for (number, header, bytes) in parts {
+            redo.parts.push(number);
             match header {
                 Some(header) => redo.add_groups(header, &bytes, &mut last_group, is_wanted),
                 // A crash has cut its first write, or else the newest groups may be in it.
-                None => redo.is_damaged |= bytes.iter().any(|byte| *byte != 0),
+                None => redo.note_damage_if(bytes.iter().any(|byte| *byte != 0)),
             }
         }
         Ok(redo)
+    }
+
+    fn note_damage_if(&mut self, is_damaged: bool) {
+        self.fault = self.fault.or(is_damaged.then_some(SharedLogFault::Damaged));
     }
 
     fn add_groups(
@@ -94,13 +126,13 @@ impl Redo {
                 continue;
             };
             // Groups are written one at a time, so a crash can have torn only the last one.
-            self.is_damaged |= has_skipped || last_group.is_some_and(|it| it + 1 != group.number);
+            self.note_damage_if(has_skipped || last_group.is_some_and(|it| it + 1 != group.number));
             *last_group = Some(group.number);
             let mut entries = group.entries;
             while let Some(entry) = Entry::decode(&mut entries) {
                 self.add(entry, is_wanted);
             }
-            self.is_damaged |= !entries.is_empty();
+            self.note_damage_if(!entries.is_empty());
             at += group.bytes;
         }
     }
@@ -119,9 +151,14 @@ impl Redo {
         }
     }
 
-    /// Whether acknowledged writes may be missing, because the shared log is damaged.
-    pub const fn is_damaged(&self) -> bool {
-        self.is_damaged
+    /// Why acknowledged writes may be missing, if they may.
+    pub const fn fault(&self) -> Option<SharedLogFault> {
+        self.fault
+    }
+
+    /// The size of all writes.
+    pub fn bytes(&self) -> usize {
+        self.writes.values().flatten().map(|write| write.bytes.len()).sum()
     }
 
     /// The paths of the files that have writes: the folder, a slash and the name.
@@ -150,7 +187,7 @@ impl Redo {
         for write in self.writes.get(path).into_iter().flatten() {
             // Bytes that seem to be there are written too, since the system may have them only in
             // its memory.
-            if !self.is_damaged || fits(disk, name, write)? {
+            if self.fault.is_none() || fits(disk, name, write)? {
                 disk.write_in_place(name, write.offset, &write.bytes)?;
             }
         }
@@ -164,7 +201,9 @@ impl Redo {
     /// The disk's error. No file must be changed then, or the next start could undo that.
     pub fn finish<D: Disk>(&self, disk: &D) -> io::Result<()> {
         // The older file goes first, because the newer one may say which of its entries are wrong.
-        for name in &self.parts {
+        for &number in &self.parts {
+            let name = SHARED_LOG_FILES[number];
+            repeat(|| LengthMark::of(number).remove(disk))?;
             let removed = repeat(|| disk.remove(name).and_then(|()| disk.sync_replaced(&[])));
             removed.map_err(|error| of_file(name, error))?;
         }
@@ -182,7 +221,7 @@ impl Redo {
         for write in self.writes.get(path).into_iter().flatten() {
             for offset in write.offset.max(at)..write.end().min(end) {
                 let byte = &mut buffer[(offset - at) as usize];
-                if !self.is_damaged || *byte == 0 {
+                if self.fault.is_none() || *byte == 0 {
                     *byte = write.bytes[(offset - write.offset) as usize];
                 }
             }

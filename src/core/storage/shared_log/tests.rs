@@ -6,7 +6,10 @@ use std::sync::Barrier;
 use grapevine_hooks::mutant::{IS_AVAILABLE, Mutant, plant};
 
 use super::*;
-use crate::{DirDisk, MemoryDisk, SyncHandle as _};
+use crate::{
+    Batch, CacheBudget, DirDisk, Log, LogOptions, MemoryDisk, Mode, Position, Record,
+    SyncHandle as _,
+};
 
 const FILE: &str = "file";
 
@@ -80,7 +83,7 @@ impl Node {
         redo.finish(&self.root).unwrap();
         let options = SharedLogOptions { seed: self.now.0, ..OPTIONS };
         self.log = Arc::new(SharedLog::new(self.root.clone(), options, self.now));
-        redo.is_damaged()
+        redo.fault().is_some()
     }
 
     fn restart_without_unsynced(&mut self) {
@@ -102,7 +105,7 @@ fn files_that_wait_together_share_one_sync_and_are_whole_after_a_power_failure()
         node.disk(folder).sync_handle(&[FILE])
     }));
     handles.iter().for_each(|handle| handle.sync().unwrap());
-    assert_eq!(syncs(&node) - before, 2, "the log's first file, and its name");
+    assert_eq!(syncs(&node) - before, 4, "the log's first file, its mark, and their names");
 
     node.restart_without_unsynced();
     assert!((0..10).all(|folder| node.content(folder).unwrap() == b"first second"));
@@ -138,7 +141,7 @@ fn a_closed_or_unused_log_leaves_no_file_and_is_not_needed() {
 fn a_full_log_stops_growing() {
     let mut node = Node::new(1);
     (0..1_000).for_each(|_| node.store(0, b"x"));
-    assert!(node.root.bytes() <= 2 * 64 * OPTIONS.page_bytes as u64);
+    assert!(node.root.bytes() <= 2 * 65 * OPTIONS.page_bytes as u64);
     node.restart_without_unsynced();
     assert_eq!(node.content(0).unwrap().len(), 1_000);
 }
@@ -186,6 +189,69 @@ fn any_wrong_byte_in_the_log_costs_one_group_at_most() {
 }
 
 #[test]
+fn a_start_notices_a_file_of_the_log_that_is_missing_or_shortened_to_any_length() {
+    let mut node = Node::new(1);
+    node.log = Arc::new(SharedLog::new(
+        node.root.clone(),
+        SharedLogOptions { part_bytes: 100 * OPTIONS.page_bytes, ..OPTIONS },
+        node.now,
+    ));
+    (0..120).for_each(|_| node.store(0, b"x"));
+    node.lose_power(&mut |_| 0);
+    assert_eq!(Redo::read(&node.root).unwrap().fault(), None);
+    for name in SHARED_LOG_FILES {
+        let root = node.root.snapshot();
+        for len in (0..root.len(name).unwrap() as usize).step_by(OPTIONS.page_bytes / 2).rev() {
+            root.truncate(name, len as u64).unwrap();
+            assert_eq!(Redo::read(&root).unwrap().fault(), Some(SharedLogFault::Shortened(name)));
+        }
+        root.remove(name).unwrap();
+        let redo = Redo::read(&root).unwrap();
+        assert_eq!(redo.fault(), Some(SharedLogFault::Missing(name)));
+        redo.finish(&root).unwrap();
+        assert_eq!(root.list().unwrap(), [""; 0], "the next start has nothing to report");
+    }
+}
+
+#[test]
+fn a_reader_and_a_rewrite_get_records_from_the_shared_log_whose_pages_were_dropped() {
+    for is_rewritten in [false, true] {
+        let node = Node::new(1);
+        let cache = Arc::new(CacheBudget::new(1 << 20));
+        let options = LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 1 << 20, cache };
+        let (mut log, _) = Log::open(node.disk(0), options).unwrap();
+        let append = |log: &mut Log<_>, number: u64| {
+            let mut batch = Batch::new();
+            batch.push(b"message", 0);
+            log.append(&mut batch, number, 1, 1).unwrap();
+        };
+        for number in 1..=5 {
+            append(&mut log, number);
+            log.sync().unwrap();
+        }
+        log.go_idle();
+        node.folders[0].drop_unsynced_pages();
+        if is_rewritten {
+            // A direct sync meets the failure, because this record begins another file.
+            log.roll();
+            append(&mut log, 6);
+            node.folders[0].set_bad_syncs(true);
+            assert!(log.sync().is_err());
+            node.folders[0].set_bad_syncs(false);
+            let rewritten = log.begin_rewrite().unwrap().run();
+            log.end_rewrite(rewritten).unwrap();
+        }
+        let mut ids = Vec::new();
+        let mut visit = |record: Record<'_>| {
+            ids.push(record.position.seq);
+            std::ops::ControlFlow::Continue(())
+        };
+        log.read(Position::default(), 5, &mut visit).unwrap();
+        assert_eq!((ids, log.damaged_messages()), (vec![0, 1, 2, 3, 4], 0));
+    }
+}
+
+#[test]
 fn a_preview_reads_what_a_start_would_find_and_changes_nothing() {
     let node = Node::new(1);
     node.store(0, b"ab");
@@ -226,7 +292,7 @@ fn threads_that_sync_at_once_lose_nothing_on_a_real_disk() {
 
     // On a busy disk some syncs are direct, and only entries can be taken from a real file.
     let redo = Redo::read(&root).unwrap();
-    assert!(!redo.is_damaged() && !redo.paths().is_empty());
+    assert!(redo.fault().is_none() && !redo.paths().is_empty());
     for number in 0..THREADS {
         redo.write(&format!("{number}/{FILE}"), &folder(number)).unwrap();
         assert_eq!(folder(number).read(FILE).unwrap().unwrap(), Vec::from_iter(0..WRITES));
@@ -333,6 +399,10 @@ impl Run {
             if is_interrupted {
                 self.node.write_files();
             }
+        }
+        let fault = Redo::read(&self.node.root).unwrap().fault();
+        if matches!(fault, Some(SharedLogFault::Missing(_) | SharedLogFault::Shortened(_))) {
+            return Err(format!("a crash looks like a mistake of the operator: {fault:?}"));
         }
         self.node.start();
         // The owners of such files would rewrite them at a start.

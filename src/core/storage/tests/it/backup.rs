@@ -74,7 +74,7 @@ fn no_change_after_the_moment_is_in_the_backup() {
         |it| it.topic_dir("t").disk().rename("journal", "journal.old"),
         |it| it.topic_dir("t").disk().remove(FIRST),
         |it| it.topic_dir("t").files().compacted.append(FIRST, 0, b"new"),
-        |it| it.topic_dir("t").remove_all(),
+        |it| it.topic_dir("t").remove_all(false),
     ];
     for change in changes {
         let (_folder, data_path) = data_path();
@@ -83,7 +83,7 @@ fn no_change_after_the_moment_is_in_the_backup() {
         fs::write(chapter.path().with_file_name("stray"), "").unwrap();
         let backup = back_up(&data_path, || {
             change(&data_path).unwrap();
-            chapter.remove_all().unwrap();
+            chapter.remove_all(false).unwrap();
             data_path.topic_dir("new").disk().append(FIRST, 0, b"new").unwrap();
         });
         assert_unchanged(&backup);

@@ -112,7 +112,7 @@ fn what_is_removed_is_gone_and_removing_it_again_is_fine() {
     assert!(topic_dir.is_empty().unwrap());
     append(&mut Log::open(topic_dir.files().compacted, options()).unwrap().0, &[b"aside"]);
     for _ in 0..2 {
-        topic_dir.remove_all().unwrap();
+        topic_dir.remove_all(true).unwrap();
     }
     assert_eq!(data_path.topics().unwrap(), Vec::<String>::new());
 }
