@@ -114,6 +114,8 @@ pub(crate) struct Host {
     pub(crate) members_in_reach: std::collections::BTreeSet<(usize, u64)>,
     /// Whether its disk has lied about fsync at some time.
     pub(crate) has_lied: bool,
+    /// The topics that it has deleted, and not created again.
+    pub(crate) deleted_topics: BTreeSet<u32>,
     /// Its wall clock jumps at some time.
     pub(crate) has_jumps: bool,
     /// Whether its disk has been full.

@@ -118,6 +118,8 @@ pub(super) struct TopicLedger {
     pub(super) channels: BTreeSet<u32>,
     /// Channels in the last checkpoint.
     pub(super) saved_channels: BTreeSet<u32>,
+    /// Channels that a start has found, and so has synced.
+    pub(super) synced_channels: BTreeSet<u32>,
     /// Whether a checkpoint has the topic.
     pub(super) is_saved: bool,
     pub(super) messages: BTreeMap<u64, Message>,

@@ -14,7 +14,7 @@ use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 use super::names;
 use super::observer::Place;
 use super::process::Process;
-use super::shared_log::SimulatedDisk;
+use super::shared_log::{SimulatedDisk, copy_of_topic};
 use super::store::Store;
 use crate::plan::{BrokerPlan, HomePolicy, QueuePolicy};
 
@@ -260,18 +260,18 @@ pub(crate) fn open_to_read(disk: MemoryDisk) -> io::Result<Log<MemoryDisk>> {
 
 /// The numbers of all messages in a topic's own log, finished ones too.
 pub(crate) fn on_disk(store: &Store, topic: u32) -> io::Result<BTreeSet<u64>> {
-    store.dir(topic).map_or(Ok(BTreeSet::new()), |dir| in_log(&dir.main))
+    copy_of_topic(store, topic).map_or(Ok(BTreeSet::new()), |dir| in_log(dir.main))
 }
 
 /// The same for its compacted log.
 pub(crate) fn compacted(store: &Store, topic: u32) -> io::Result<BTreeSet<u64>> {
-    store.dir(topic).map_or(Ok(BTreeSet::new()), |dir| in_log(&dir.compacted))
+    copy_of_topic(store, topic).map_or(Ok(BTreeSet::new()), |dir| in_log(dir.compacted))
 }
 
-fn in_log(disk: &MemoryDisk) -> io::Result<BTreeSet<u64>> {
+/// Opening a log repairs it, so `copy` must not be the node's own disk.
+fn in_log(copy: MemoryDisk) -> io::Result<BTreeSet<u64>> {
     let mut all = BTreeSet::new();
-    // Opening a log repairs it, so this reads a snapshot.
-    let mut log = open_to_read(disk.snapshot())?;
+    let mut log = open_to_read(copy)?;
     let mut from = log.start();
     loop {
         let next = log.read(from, u64::MAX, &mut |record| {

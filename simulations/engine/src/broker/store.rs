@@ -79,6 +79,10 @@ pub(crate) struct Store {
     history: Option<Vec<(u64, Content)>>,
     /// The content at which a process is killed. What it writes afterwards does not count.
     at_kill: Option<Content>,
+    /// The folders of topics whose removal a power failure undoes.
+    unsynced_removals: BTreeMap<u32, TopicDir>,
+    /// The shared log as the last power failure has left it, until a rule takes it.
+    crashed_log: Option<MemoryDisk>,
     /// The syncs of the folders that were removed.
     removed_syncs: u64,
     /// `None`: the disk has no size, and only a fault makes it full.
@@ -86,6 +90,8 @@ pub(crate) struct Store {
     is_full: bool,
     lies: bool,
     has_bad_syncs: bool,
+    was_troubled: bool,
+    has_dropped_pages: bool,
 }
 
 impl Store {
@@ -104,9 +110,37 @@ impl Store {
         self.content.topics.get(&topic).cloned()
     }
 
-    /// Removes a topic's directory.
-    pub(crate) fn remove_dir(&mut self, topic: u32) {
-        self.content.topics.remove(&topic);
+    /// Removes a topic's directory. `may_return`: a power failure undoes that.
+    pub(crate) fn remove_dir(&mut self, topic: u32, may_return: bool) {
+        let removed = self.content.topics.remove(&topic).filter(|_| may_return);
+        self.unsynced_removals.extend(removed.map(|dir| (topic, dir)));
+    }
+
+    /// Whether the disk has ever been full, lied, or failed.
+    pub(crate) const fn was_troubled(&self) -> bool {
+        self.was_troubled
+    }
+
+    /// Syncs all files, as a start does after a crash.
+    pub(crate) fn sync_all(&self) {
+        self.content.disks().for_each(MemoryDisk::sync_all);
+    }
+
+    /// Lets the background writes of all topics and chapters fail, and drops their pages.
+    pub(crate) fn drop_unsynced_pages(&mut self) {
+        self.has_dropped_pages = true;
+        let dirs = self.content.topics.values().chain(self.content.chapters.values());
+        dirs.flat_map(TopicDir::disks).for_each(MemoryDisk::drop_unsynced_pages);
+    }
+
+    /// Whether that has ever happened.
+    pub(crate) const fn has_dropped_pages(&self) -> bool {
+        self.has_dropped_pages
+    }
+
+    /// The shared log as the last power failure has left it, once.
+    pub(crate) const fn take_crashed_log(&mut self) -> Option<MemoryDisk> {
+        self.crashed_log.take()
     }
 
     /// The size of the files of all chapters.
@@ -196,6 +230,7 @@ impl Store {
     pub(crate) fn create_dir(&mut self, topic: u32) -> io::Result<TopicDir> {
         let dir = self.new_dir()?;
         self.content.topics.insert(topic, dir.clone());
+        self.unsynced_removals.remove(&topic);
         Ok(dir)
     }
 
@@ -272,6 +307,7 @@ impl Store {
         self.is_full = troubles.contains(&DiskTrouble::Full);
         self.lies = troubles.contains(&DiskTrouble::FsyncLies);
         self.has_bad_syncs = troubles.contains(&DiskTrouble::FsyncFails);
+        self.was_troubled |= self.is_full || self.lies || self.has_bad_syncs;
         for (field, disk) in (0..).zip(self.content.disks()) {
             self.trouble(disk, (draw.unit(field) * FREE_BYTES_MAX) as u64);
         }
@@ -317,9 +353,11 @@ impl Store {
 
     /// `keep`: how many of the unsynced bytes of a file stay.
     fn crash(&mut self, keep: &mut impl FnMut(u64) -> u64) {
+        self.content.topics.append(&mut self.unsynced_removals);
         for disk in self.content.disks() {
             disk.crash(keep);
         }
+        self.crashed_log = Some(self.content.shared_log.snapshot());
         // A directory without synced files was itself only in memory.
         let has_files = |dir: &TopicDir| dir.main.list().is_ok_and(|names| !names.is_empty());
         self.content.topics.retain(|_, dir| has_files(dir));

@@ -52,9 +52,8 @@ impl Ledger {
     ) -> Result<(), Violation> {
         let ledger = self.topics.entry(LocalTopic { node, topic }).or_default();
         let is_missing = |channel: &&u32| !channels.contains(channel);
-        if !ledger.is_uncertain
-            && let Some(lost) = ledger.saved_channels.iter().find(is_missing)
-        {
+        let saved = ledger.saved_channels.iter().filter(|_| !ledger.is_uncertain);
+        if let Some(lost) = saved.chain(&ledger.synced_channels).find(is_missing) {
             let what = format!("topic=m{topic:03} channel=c{lost} is-gone");
             return Err(rules::NOTHING_LOST.broken(node, what));
         }
@@ -75,6 +74,12 @@ impl Ledger {
         Ok(())
     }
 
+    /// Notes that the channels of a topic are on the device, so that they survive a power failure.
+    pub(crate) fn channels_synced(&mut self, node: usize, topic: u32) {
+        let Some(ledger) = self.topics.get_mut(&LocalTopic { node, topic }) else { return };
+        ledger.synced_channels.clone_from(&ledger.channels);
+    }
+
     /// Checks that a process loaded all topics that were saved.
     pub(crate) fn all_loaded(&mut self, node: usize, topics: &[u32]) -> Result<(), Violation> {
         let all = LocalTopic::all_at(node);
@@ -82,7 +87,7 @@ impl Ledger {
             if topics.contains(&topic) {
                 continue;
             }
-            if ledger.is_saved && !ledger.is_uncertain {
+            if ledger.is_saved && !ledger.is_uncertain || !ledger.synced_channels.is_empty() {
                 let what = format!("topic=m{topic:03} is-gone");
                 return Err(rules::NOTHING_LOST.broken(node, what));
             }
@@ -129,6 +134,9 @@ impl TopicLedger {
             // The promise ends for a message that the crash may have lost.
             message.is_acknowledged &= survives;
             message.may_be_gone |= !survives;
+        }
+        if survival == Survival::Unknown {
+            self.synced_channels.clear();
         }
         if !is_sure {
             self.saved_channels.clear();

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{ChannelStats, IdSource, Notice, Now, StoredTopic, TopicOwner};
+use grapevine_hooks::mutant;
 
 use super::{Hosted, Options, Process};
 use crate::broker::names;
@@ -23,6 +24,9 @@ impl Process {
         let mark = IdSource::load_mark(&store.node())?;
         let ids = IdSource::new(options.id_bits, mark.unwrap_or(0).max(options.id_floor));
         shared_log::recover(store)?;
+        if !mutant!(SkipsSyncAfterCrash) {
+            store.sync_all();
+        }
         let shared_log = SimulatedLog::open(store, options.is_fsync, now);
         let mut process = Self::empty(options, ids, shared_log);
         for topic in store.topics() {

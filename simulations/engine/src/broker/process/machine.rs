@@ -281,10 +281,13 @@ impl Host for Machine<'_> {
     fn delete_topic(&self, topic: &Arc<SimulatedTopic>) {
         let executor = Executor::new(self);
         executor.change(topic, |core, _, _| drop(core.exit()));
-        topic.delete(|| ());
+        let mut is_synced = false;
+        topic.delete(|is_durable| is_synced = is_durable);
         executor.delete_chapters(topic);
         executor.queue_deleted(&Queue::new(topic.name().clone(), None));
-        self.store.borrow_mut().remove_dir(topic.number());
+        // The other durabilities promise nothing here, so no rule would know what to expect.
+        let may_return = self.process.borrow().options.is_fsync && !is_synced;
+        self.store.borrow_mut().remove_dir(topic.number(), may_return);
         let mut process = self.process.borrow_mut();
         process.remove_topic(topic.number());
         process.name_changes.push((topic.number(), None, NameChange::Deleted));

@@ -7,6 +7,7 @@ use grapevine_replication::Chapter;
 use grapevine_storage::{MemoryDisk, Record, Salvage, set_aside_behind_hole};
 
 use crate::broker::policies::{number, open_to_read};
+use crate::broker::shared_log::copy_of_chapter;
 use crate::broker::store::Store;
 
 /// Stands for the seq of a record in a file without a header.
@@ -66,7 +67,7 @@ pub(crate) fn numbers_of(store: &Store, chapter: &Chapter, seqs: Range<u64>) -> 
 
 /// The id of a message, if the log of `chapter` has a good record of it.
 pub(crate) fn id_in(store: &Store, chapter: &Chapter, message: u64) -> Option<u64> {
-    let mut log = open_to_read(store.chapter_dir(chapter)?.main.snapshot()).ok()?;
+    let mut log = open_to_read(copy_of_chapter(store, chapter)?).ok()?;
     let mut id = None;
     drop(log.read(log.start(), u64::MAX, &mut |record| {
         if number(record.body) != Some(message) {
@@ -80,8 +81,7 @@ pub(crate) fn id_in(store: &Store, chapter: &Chapter, message: u64) -> Option<u6
 
 /// Passes each good record to `visit`: its seq, and the number of its message.
 fn visit_messages(store: &Store, chapter: &Chapter, mut visit: impl FnMut(u64, u64)) {
-    let Some(dir) = store.chapter_dir(chapter) else { return };
-    let disk = dir.main.snapshot();
+    let Some(disk) = copy_of_chapter(store, chapter) else { return };
     // A log ignores a file without a header, but a start sets it aside and reads it.
     drop(set_aside_behind_hole(&disk, |_, _| true));
     if let Ok(Some(salvage)) = Salvage::find(disk.clone()) {

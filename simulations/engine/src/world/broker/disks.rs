@@ -1,11 +1,13 @@
-//! Disks of brokers with replicas that rot, and machines that go back to a snapshot.
+//! Disks of brokers that rot, machines that go back to a snapshot, and the rules M10 and M11.
 
 use std::time::Duration;
 
 use super::{BrokerEvent, Result};
 use crate::broker::ledger::Survival;
 use crate::broker::replication::{Readable, readable, readable_in};
-use crate::broker::{Brokers, ROT};
+use crate::broker::shared_log::overlooked_loss;
+use crate::broker::{Brokers, Host, ROT, names};
+use crate::oracle::violation;
 use crate::plan::{DiskTrouble, Fault};
 use crate::world::{World, nanos};
 
@@ -34,6 +36,26 @@ impl Brokers {
         self.home_ledger.disk_changed(index);
         if !self.dead_ids.contains(&self.hosts[index].last_id) {
             self.home_ledger.views.note_damage();
+        }
+    }
+}
+
+impl Host {
+    /// M10 and M11: checks the disk of a process that has just loaded these topics.
+    pub(super) fn check_found_files(&mut self, index: usize, topics: &[u32]) -> Result {
+        let crashed_log = self.store.take_crashed_log();
+        if self.store.was_troubled() {
+            return Ok(());
+        }
+        if let Some(what) = crashed_log.as_ref().and_then(overlooked_loss) {
+            return Err(violation("M10", "loss-is-noticed", index, what));
+        }
+        match topics.iter().find(|topic| self.deleted_topics.contains(topic)) {
+            Some(topic) => {
+                let what = format!("topic={}", names::topic(*topic));
+                Err(violation("M11", "deleted-stays", index, what))
+            }
+            None => Ok(()),
         }
     }
 }
@@ -73,9 +95,8 @@ impl World<'_> {
         let then = self.now.saturating_sub(nanos(age).max(1));
         let is_running = |world: &World<'_>| {
             let host = world.brokers.as_ref().map(|b| &b.hosts[index]);
-            let is_staying = |host: &crate::broker::Host| {
-                host.leaving == Default::default() && host.up_since <= then
-            };
+            let is_staying =
+                |host: &Host| host.leaving == Default::default() && host.up_since <= then;
             world.nodes[index].is_up()
                 && host.is_some_and(|it| it.process.is_some() && is_staying(it))
         };
@@ -112,6 +133,7 @@ impl World<'_> {
         let host = &mut b.hosts[index];
         host.process = snapshot.process.take();
         host.store = std::mem::take(&mut snapshot.store);
+        host.deleted_topics.clear();
         host.io_batch = std::mem::take(&mut snapshot.io_batch);
         host.hanging_jobs = std::mem::take(&mut snapshot.hanging_jobs);
         host.passed_saves = std::mem::take(&mut snapshot.passed_saves);

@@ -47,11 +47,15 @@ impl World<'_> {
             violation("M1", "nothing-lost", index, format!("cannot-load={:?}", error.kind()))
         })?;
         let topics = process.topics();
+        host.check_found_files(index, &topics)?;
         b.ledger.all_loaded(index, &topics)?;
         let mut found = Vec::new();
         for topic in topics {
             let channels = process.channels(topic);
             b.ledger.loaded(index, topic, &channels, now)?;
+            if !host.store.was_troubled() {
+                b.ledger.channels_synced(index, topic);
+            }
             found.push((topic, channels));
         }
         host.process = Some(process);
@@ -370,6 +374,7 @@ impl World<'_> {
                 b.hosts[of].store = other;
             }
         }
+        b.hosts[index].deleted_topics.clear();
         let after = readable(&b.hosts[index].store);
         b.disk_changed(index, &before, &after);
         b.ledger.crashed(index, Survival::Unknown);
@@ -379,7 +384,12 @@ impl World<'_> {
     /// Sets the troubles of a node's disk.
     pub(in crate::world) fn trouble_broker(&mut self, index: usize, troubles: &[DiskTrouble]) {
         let Some(b) = self.brokers.as_deref_mut() else { return };
+        let is_fsync = b.durability_at(index) == Durability::Fsync;
         let host = &mut b.hosts[index];
+        // The background writes fail too. Only the shared log can promise to survive that.
+        if is_fsync && troubles.contains(&DiskTrouble::FsyncFails) {
+            host.store.drop_unsynced_pages();
+        }
         let draw =
             Domain::new(self.plan.seed, "broker room").draw(&[FREE_SPACE, index as u64, self.now]);
         host.store.set_troubles(troubles, draw);

@@ -123,6 +123,7 @@ impl World<'_> {
     /// Tells the ledgers and the cluster of a new topic.
     pub(super) fn topic_created(&self, b: &mut Brokers, index: usize, topic: u32) {
         b.ledger.topic_created(index, topic);
+        b.hosts[index].deleted_topics.remove(&topic);
         b.promises.topic_created(topic);
         if let Some(process) = b.hosts[index].process.as_mut().filter(|it| !it.is_synced) {
             process.topics_before_contact.push(topic);

@@ -325,7 +325,11 @@ impl World<'_> {
                 });
                 match channel {
                     Some(channel) => b.requests.channel_deleted(at, channel),
-                    None => b.hosts[index].publishers.retain(|publish| publish.topic != topic),
+                    None => {
+                        b.hosts[index].publishers.retain(|publish| publish.topic != topic);
+                        let is_gone = b.hosts[index].store.dir(topic).is_none();
+                        b.hosts[index].deleted_topics.extend(is_gone.then_some(topic));
+                    }
                 }
                 b.ledger.crashed(index, Survival::Unknown);
             }
