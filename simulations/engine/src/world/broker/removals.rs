@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use grapevine_gossip::cluster::Cluster;
+
 use super::results::stored;
 use crate::broker::Brokers;
 use crate::broker::replication::readable;
@@ -40,11 +42,17 @@ impl World<'_> {
 
     /// Whether other nodes for all replicas have been in reach of a stop since it `began`.
     fn has_enough_nodes(&self, b: &Brokers, began: u64, index: usize) -> bool {
+        // A new machine whose seeds are all beyond a partition has met nobody on its own side.
+        let has_met_it = |cluster: &Cluster| {
+            let (members, id) = (cluster.membership(), self.nodes[index].id);
+            members.active().contains_key(&id) || members.left().contains_key(&id)
+        };
         let is_usable = |other: &usize| {
             let host = &b.hosts[*other];
             self.nodes[*other].is_up()
                 && !self.nodes[*other].is_stranger
                 && self.network.connects(index, *other)
+                && self.nodes[*other].cluster.as_ref().is_some_and(has_met_it)
                 && !host.is_draining
                 && host.up_since + nanos(DRAIN_MIN) < began
         };
