@@ -70,7 +70,10 @@ impl Replicator {
             Phase::Asking { .. } if self.has_stepped_down() => return,
             Phase::Asking { since, nodes } => {
                 let is_late = now.since(*since) >= self.config.silence_max;
-                if !is_late && !nodes.iter().all(|node| self.has_answered(*node)) {
+                // A blocked topic has yet to hear of the answers.
+                let is_informed = nodes.iter().all(|node| self.has_answered(*node))
+                    && (nodes.is_empty() || self.outputs.blocked_topics() == 0);
+                if !is_late && !is_informed {
                     return;
                 }
                 if self.is_alone() { Phase::Alone } else { Phase::Settling { since: now } }

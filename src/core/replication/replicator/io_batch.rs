@@ -149,6 +149,12 @@ impl Replicator {
     ) -> Vec<Vec<Output>> {
         let is_slow =
             |job: &Vec<Output>| matches!(job[..], [Output::Save { is_durable: true, .. }]);
+        // What the other nodes have answered must reach the topic before it delivers again.
+        let is_contact = |output: &Output| matches!(output, Output::Contact { .. });
+        if self.contact.is_asking() || self.outputs.ready().iter().any(is_contact) {
+            return Vec::new();
+        }
+
         // With `fsync` each write waits for the device too. A node that leaves has no publishers,
         // and its last frames must not pass those of its chapters.
         let may_pass = !self.config.is_fsync
@@ -196,5 +202,21 @@ mod tests {
         ]);
         assert_eq!(core.io_batch(save(1), 3), [[save(1)], [save(2)], [save(4)]]);
         assert_eq!(*core.outputs.ready(), [send(), save(1), end(), save(3), save(5)]);
+    }
+
+    #[test]
+    fn the_end_of_the_asking_passes_no_output_that_waits_behind_a_slow_save() {
+        let topic = TopicName::new("t").unwrap();
+        let chapter = Chapter { topic, writer: NodeId(1), epoch: 1, number: 1 };
+        let save =
+            Output::Save { chapter: chapter.clone(), state: vec![], version: 1, is_durable: true };
+        let stop = || Output::StopDelivery(chapter.clone());
+        let contact = Output::Contact { asked_stalls: Some(1), is_in_touch: false };
+        let mut core = Replicator::new(NodeId(1), 1, Config::default());
+        core.outputs.ready_mut().extend([stop(), contact]);
+
+        let mut jobs = core.io_batch(save, IO_BATCH_JOBS_MAX);
+        core.take_slow_saves(Moment(0), &mut jobs);
+        assert_eq!(core.poll(), Some(stop()));
     }
 }
