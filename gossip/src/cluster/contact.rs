@@ -14,7 +14,7 @@ use crate::producer::ProducerRecord;
 /// How long a member beyond a new partition may still list some nodes of this side, and not others.
 const MIXED_LOOKUPS_FOR: Duration = Duration::from_secs(30);
 
-/// How long a node without an id reckons with older nodes. Those call their seeds within 19 s, and
+/// How long a new machine reckons with older nodes. Those call their seeds within 19 s, and
 /// the hold lingers for the rest of that time.
 const NEW_GROUP_FOR: Duration = Duration::from_secs(12);
 
@@ -54,9 +54,9 @@ impl Cluster {
     }
 
     /// Whether older nodes may have yet to call their seeds again, whose names now lead to new
-    /// machines. Those have no id, and cannot tell that from the start of a cluster.
+    /// machines. Those cannot tell that from the start of a cluster, and may have drawn an id.
     fn may_have_met_only_new_nodes(&self, now: Moment) -> bool {
-        !self.id().is_drawn()
+        (!self.id().is_drawn() || self.boot.peers.is_empty())
             && self.has_seed_names()
             && now.since(self.catch_up.started()) < NEW_GROUP_FOR
     }
