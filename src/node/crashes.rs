@@ -1,4 +1,4 @@
-//! Notices that the node has crashed, whether it does so again and again, and what it may have lost.
+//! Notices that the node has crashed, whether it keeps doing so, and what it may have lost.
 //!
 //! A file lists the starts since the last clean stop. So each start but the first follows a crash.
 

@@ -46,7 +46,6 @@ use crate::cluster_link::lookupd::{Lookupds, host_port};
 use crate::cluster_settings::policy_file::PolicyFile;
 use crate::cluster_settings::{horizon, policies, share};
 use crate::crashes::Crashes;
-use crate::health::Task;
 use crate::import::{self, ImportError};
 use crate::node::Node;
 use crate::peer_reports::backlogs;
@@ -254,8 +253,9 @@ async fn load(node: &Arc<Node>, stopping: &mut Stopping) -> Result<bool, StartEr
     };
     registry.ids().raise(highest_id);
     if let Err(error) = registry.save_ids() {
-        // No reason to stop: only consumers can empty a full disk. New ids also follow the clock.
-        registry.health().failed(Task::Ids, None, &error);
+        // No reason to stop or to look unhealthy: only consumers can empty a full disk. New ids
+        // also follow the clock, and the next publish has the mark written again.
+        warn!(%error, "cannot store the message id mark");
     }
     Ok(true)
 }

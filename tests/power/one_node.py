@@ -61,6 +61,7 @@ def start_on_full_disk(nodes: Sequence[Node], disks: Sequence[Disk]) -> bool:
     fill(disk)
 
     node.start()
+    node.ask("GET", "/ping")
     is_delivered = finish_all(node, "c") == BODIES
     wait_until("the channel is empty", lambda: node.channel("t", "c")["in_flight_count"] == 0)
     return report("a start on a full disk", is_delivered)

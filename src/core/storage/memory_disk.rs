@@ -85,8 +85,8 @@ impl MemoryDisk {
         });
     }
 
-    /// Lets the background write of all unsynced appends fail, and drops their pages. They then read
-    /// as zeros, and only the next sync of each file tells.
+    /// Lets the background write of all unsynced appends fail, and drops their pages. They then
+    /// read as zeros, and only the next sync of each file tells.
     pub fn drop_unsynced_pages(&self) {
         for file in self.state.lock().files.values_mut() {
             file.has_error |= file.synced < file.bytes.len();

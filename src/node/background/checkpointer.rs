@@ -25,10 +25,7 @@ pub(crate) async fn run(registry: Arc<Registry>, after_round: AfterRound) {
 }
 
 async fn run_id_marks(registry: &Arc<Registry>) {
-    let mut saved = match registry.health().is_ok() {
-        true => registry.ids().high_water(),
-        false => 0, // the start could not save them
-    };
+    let mut saved = registry.ids().high_water();
     loop {
         task::pause(ROUND).await;
         if registry.ids().high_water() != saved {
