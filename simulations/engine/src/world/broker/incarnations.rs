@@ -386,15 +386,15 @@ impl World<'_> {
         let Some(b) = self.brokers.as_deref_mut() else { return };
         let is_fsync = b.durability_at(index) == Durability::Fsync;
         let host = &mut b.hosts[index];
-        // The background writes fail too. Only the shared log can promise to survive that.
-        if is_fsync && troubles.contains(&DiskTrouble::FsyncFails) {
+        host.has_lied |= troubles.contains(&DiskTrouble::FsyncLies);
+        // The background writes fail too. Only a shared log on a truthful disk can survive that.
+        if is_fsync && !host.has_lied && troubles.contains(&DiskTrouble::FsyncFails) {
             host.store.drop_unsynced_pages();
         }
         let draw =
             Domain::new(self.plan.seed, "broker room").draw(&[FREE_SPACE, index as u64, self.now]);
         host.store.set_troubles(troubles, draw);
         host.was_full |= troubles.contains(&DiskTrouble::Full);
-        host.has_lied |= troubles.contains(&DiskTrouble::FsyncLies);
     }
 
     /// Takes all remaining messages out at the end of the run, and compares them with the ledger.
