@@ -254,6 +254,8 @@ pub struct Cluster {
     periodic: Periodic,
     seeds: Seeds,
     seed_names: SeedNames,
+    /// How often this process has asked a member whether a seed's name is new.
+    new_name_requests: u8,
     own_identity: OwnIdentity,
     schedule: SyncSchedule,
     pulls: Pulls,
@@ -308,6 +310,7 @@ impl Cluster {
             periodic: Periodic::new(now.at, next_tick, next_reconnect),
             seeds: Seeds::default(),
             seed_names: SeedNames::default(),
+            new_name_requests: 0,
             own_identity: OwnIdentity::default(),
             schedule: SyncSchedule::new(now.at, next_digest),
             pulls: Pulls::default(),

@@ -198,6 +198,13 @@ pub enum Message {
     AskSeedNames,
     /// The DNS names among the sender's seeds.
     SeedNames(Vec<String>),
+    /// Asks for [`Message::NewName`], which only a member with a new name sends.
+    AskNewName,
+    /// A seed's name has only just got an address, so older nodes may have yet to find this group.
+    NewName {
+        /// For how much longer they may.
+        millis: u32,
+    },
 }
 
 impl Message {
@@ -226,7 +233,12 @@ impl Message {
             }
             Self::SilentMembers(all) => all.len() <= SILENT_MEMBERS_MAX,
             Self::SeedNames(names) => are_seed_names_bounded(names),
-            Self::Leave(_) | Self::ChangeRequest(_) | Self::AwaitsSeed | Self::AskSeedNames => true,
+            Self::Leave(_)
+            | Self::ChangeRequest(_)
+            | Self::AwaitsSeed
+            | Self::AskSeedNames
+            | Self::AskNewName
+            | Self::NewName { .. } => true,
         }
     }
 }
@@ -393,6 +405,8 @@ pub fn describe(datagram: &[u8]) -> &'static str {
         (None, Some(Message::AwaitsSeed)) => "awaits-seed",
         (None, Some(Message::AskSeedNames)) => "ask-seed-names",
         (None, Some(Message::SeedNames(_))) => "seed-names",
+        (None, Some(Message::AskNewName)) => "ask-new-name",
+        (None, Some(Message::NewName { .. })) => "new-name",
         (None, None) => "junk",
     }
 }

@@ -135,7 +135,7 @@ impl Cluster {
         }
     }
 
-    fn any_of(&mut self, members: &[Identity]) -> Option<Identity> {
+    pub(super) fn any_of(&mut self, members: &[Identity]) -> Option<Identity> {
         (!members.is_empty()).then(|| members[self.rng.random_range(0..members.len())])
     }
 

@@ -8,6 +8,8 @@ use grapevine_protocol::{Moment, is_valid_name, stable_hash};
 
 use super::{Cluster, ClusterTime};
 use crate::NodeId;
+use crate::identity::Identity;
+use crate::message::Message;
 use crate::node_state::{NodeState, ProducerId};
 use crate::producer::ProducerRecord;
 
@@ -17,6 +19,9 @@ const MIXED_LOOKUPS_FOR: Duration = Duration::from_secs(30);
 /// How long a new machine reckons with older nodes. Those call their seeds within 19 s, and
 /// the hold lingers for the rest of that time.
 const NEW_GROUP_FOR: Duration = Duration::from_secs(12);
+
+/// How many members a new machine asks whether a seed's name is new. Datagrams may be lost.
+const NEW_NAME_REQUESTS: u8 = 8;
 
 impl Cluster {
     /// Runs after each input that has a wall time.
@@ -46,7 +51,7 @@ impl Cluster {
             return Some(Duration::ZERO);
         }
         let may_be_apart = !self.catalogue.has_joined()
-            || self.seeds.has_new_name(now)
+            || self.seeds.new_name_for(now).is_some()
             || self.may_have_met_only_new_nodes(now)
             || self.seeds.has_silent(&self.boot, self.membership.active());
         let apart = may_be_apart.then(|| now.since(self.catch_up.started()));
@@ -56,9 +61,32 @@ impl Cluster {
     /// Whether older nodes may have yet to call their seeds again, whose names now lead to new
     /// machines. Those cannot tell that from the start of a cluster, and may have drawn an id.
     fn may_have_met_only_new_nodes(&self, now: Moment) -> bool {
-        (!self.id().is_drawn() || self.boot.peers.is_empty())
-            && self.has_seed_names()
-            && now.since(self.catch_up.started()) < NEW_GROUP_FOR
+        self.is_new_behind_names() && now.since(self.catch_up.started()) < NEW_GROUP_FOR
+    }
+
+    fn is_new_behind_names(&self) -> bool {
+        (!self.id().is_drawn() || self.boot.peers.is_empty()) && self.has_seed_names()
+    }
+
+    /// Asks a member whether a seed's name is new. A machine that starts after the name has got its
+    /// address cannot see that, but older nodes miss it just as they miss the others. Runs once a
+    /// second.
+    pub(super) fn ask_for_new_name(&mut self, now: Moment) {
+        if self.new_name_requests >= NEW_NAME_REQUESTS || !self.is_new_behind_names() {
+            return;
+        }
+        let members = self.membership.active().values().copied();
+        let members = Vec::from_iter(members.filter(|it| self.may_be_of_this_release(it)));
+        if let Some(member) = self.any_of(&members) {
+            self.new_name_requests += 1;
+            self.send_to_member(now, member, Message::AskNewName);
+        }
+    }
+
+    pub(super) fn answer_with_new_name(&mut self, now: Moment, peer: Identity) {
+        if let Some(time) = self.seeds.new_name_for(now) {
+            self.send_to_member(now, peer, Message::NewName { millis: time.as_millis() as u32 });
+        }
     }
 
     /// The node at which a library should subscribe to a topic that no node has. Its subscription

@@ -1,6 +1,7 @@
 //! Datagrams: broadcasts, digests, pulls, change requests and leaving.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use grapevine_protocol::Moment;
 use rand::seq::SliceRandom;
@@ -160,6 +161,10 @@ impl Cluster {
             Message::AwaitsSeed => self.id_state.postpone_draw(now),
             Message::AskSeedNames => self.answer_with_seed_names(now, peer),
             Message::SeedNames(names) => self.take_seed_names(peer, names),
+            Message::AskNewName => self.answer_with_new_name(now, peer),
+            Message::NewName { millis } => {
+                self.seeds.note_new_name(now, Duration::from_millis(millis.into()));
+            }
             Message::LookupNotes(notes) => self.receive_lookup_notes(notes),
             Message::ChangeRequest(change_request) => {
                 let before = self.catalogue.own().ver;

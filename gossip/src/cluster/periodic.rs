@@ -194,6 +194,7 @@ impl Cluster {
             self.reconnect(at);
         }
         self.ask_for_announcements(at);
+        self.ask_for_new_name(at);
         self.hurry_if_alone(at);
         self.draw_id_if_due(at);
         if self.periodic.next_version_check <= at + TICK_EARLY {

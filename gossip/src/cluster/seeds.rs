@@ -69,6 +69,8 @@ pub(super) struct Seeds {
     seeds: BTreeMap<usize, Seed>,
     /// By each address of a seed at which a node has answered.
     answers: BTreeMap<SocketAddr, Answer>,
+    /// Until when older nodes may still have the last answer for a seed's name.
+    new_name_until: Moment,
 }
 
 #[derive(Debug, Default)]
@@ -78,8 +80,6 @@ struct Seed {
     failure: Option<SeedFailure>,
     /// Whether it was a member once. From then on the list of members tells its state.
     was_met: bool,
-    /// When its name last had no address, before it was met.
-    unresolved_at: Option<Moment>,
 }
 
 impl Seed {
@@ -123,7 +123,7 @@ impl Seeds {
             let trouble = SeedTrouble::Unresolved;
             seed.failure = Some(SeedFailure { seed: index, addr: None, trouble });
             if !seed.was_met {
-                seed.unresolved_at = Some(now);
+                self.note_new_name(now, NEW_NAME_FOR);
             }
         }
         self.answers.retain(|addr, _| self.seeds.values().any(|seed| seed.addrs.contains(addr)));
@@ -218,10 +218,14 @@ impl Seeds {
         })
     }
 
-    /// Whether the name of a seed has only just got its first address.
-    pub(super) fn has_new_name(&self, now: Moment) -> bool {
-        let mut times = self.seeds.values().filter_map(|seed| seed.unresolved_at);
-        times.any(|at| now.since(at) < NEW_NAME_FOR)
+    /// Notes that a name without an address, here or at a member, stays new for `time`.
+    pub(super) fn note_new_name(&mut self, now: Moment, time: Duration) {
+        self.new_name_until = self.new_name_until.max(now + time.min(NEW_NAME_FOR));
+    }
+
+    /// For how much longer a name counts as new. `None`: no name has just got its first address.
+    pub(super) fn new_name_for(&self, now: Moment) -> Option<Duration> {
+        (now < self.new_name_until).then(|| self.new_name_until.since(now))
     }
 
     /// Seeds that refuse this node or were never met.
@@ -257,11 +261,11 @@ mod tests {
         seeds.resolved(Moment(0), 0, &[]);
         seeds.resolved(Moment(1), 0, &[addr]);
         seeds.met(addr);
-        assert!(seeds.has_new_name(Moment(2)));
+        assert!(seeds.new_name_for(Moment(2)).is_some());
 
         let later = Moment(0) + NEW_NAME_FOR;
         seeds.resolved(later, 0, &[]);
-        assert!(!seeds.has_new_name(later));
+        assert_eq!(seeds.new_name_for(later), None);
     }
 
     #[test]

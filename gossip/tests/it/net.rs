@@ -76,6 +76,8 @@ pub(crate) struct Net {
     pub(crate) recorded: Option<Vec<(SocketAddr, SocketAddr, Vec<u8>)>>,
     /// Seeds whose names are never resolved.
     pub(crate) unnamed: BTreeSet<SocketAddr>,
+    /// Seeds whose names have no address.
+    pub(crate) unlisted: BTreeSet<SocketAddr>,
     /// Addresses behind a firewall that drops datagrams in both directions, and passes streams.
     pub(crate) without_udp: BTreeSet<SocketAddr>,
     /// Addresses that pass each stream to the next of some others, as a load balancer does.
@@ -203,7 +205,8 @@ impl Net {
             }
             Event::Persisted(node, epoch) => self.input(node, Input::Persisted(epoch)),
             Event::Resolved(node, seed) => {
-                let addrs = vec![self.nodes[node].seeds[seed]];
+                let mut addrs = vec![self.nodes[node].seeds[seed]];
+                addrs.retain(|addr| !self.unlisted.contains(addr));
                 self.input(node, Input::Resolved { seed, addrs });
             }
         }

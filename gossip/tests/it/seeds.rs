@@ -86,6 +86,30 @@ fn channels_may_be_missed_until_every_seed_has_answered() {
     assert_eq!(net.nodes[1].cluster.silence(net.time().at), None);
 }
 
+#[test]
+fn a_machine_that_joins_after_a_name_has_got_its_address_expects_older_nodes_as_long_as_the_others()
+{
+    let mut net = Net::default();
+    let start = |net: &mut Net, number: u16| {
+        let node = net.start(number.into(), 5, addr(number), &[addr(2)]);
+        net.nodes[node].cluster.set_seed_names(&["nsq.example:4162".to_owned()]);
+    };
+    let are_holding = |net: &Net| {
+        Vec::from_iter(net.nodes.iter().map(|it| it.cluster.silence(net.time().at).is_some()))
+    };
+    net.unlisted.insert(addr(2));
+    start(&mut net, 1);
+    net.run(SECOND);
+    net.unlisted.clear();
+    start(&mut net, 2);
+    net.run(40 * SECOND);
+    start(&mut net, 3);
+    net.run(70 * SECOND);
+    assert_eq!(are_holding(&net), [true; 3]);
+    net.run(15 * SECOND);
+    assert_eq!(are_holding(&net), [false; 3]);
+}
+
 /// Starts a node with its record, which tells the others its release.
 fn start_described(net: &mut Net, node: u64, epoch: u64, at: u16) -> usize {
     let index = net.start(node, epoch, addr(at), &[addr(1)]);
