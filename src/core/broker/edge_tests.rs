@@ -78,6 +78,13 @@ pub(crate) fn channel(topic: &mut Topic<MemoryDisk>, name: &str) {
     assert!(topic.create_channel(&name, NOW, &mut Wakes::default()));
 }
 
+/// The topic `t` with the channel `c`.
+fn topic_with_channel(disk: &MemoryDisk) -> Topic<MemoryDisk> {
+    let mut topic = topic_named("t", disk, 100);
+    channel(&mut topic, "c");
+    topic
+}
+
 /// A consumer without a sample rate or a zone.
 pub(crate) fn plain(
     id: ConsumerId,
@@ -187,9 +194,8 @@ fn due_in_a_minute() -> i64 {
 
 /// A topic with one unfinished message, "late", in the oldest of several files.
 pub(crate) fn topic_with_a_late_message(disk: &MemoryDisk) -> Topic<MemoryDisk> {
-    let mut topic = topic_named("t", disk, 100);
+    let mut topic = topic_with_channel(disk);
     let ids = IdSource::new(1, 0);
-    channel(&mut topic, "c");
     consumer(&mut topic, "c", BY, 10);
     publish(&mut topic, &ids, &["late"], due_in_a_minute());
     for _ in 0..100 {
@@ -220,9 +226,8 @@ fn recover_from(
 #[test]
 fn deferred_publishes_lost_to_damage_do_not_keep_others_waiting() {
     let disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
+    let mut topic = topic_with_channel(&disk);
     let ids = IdSource::new(1, 0);
-    channel(&mut topic, "c");
     consumer(&mut topic, "c", BY, 10);
     publish(&mut topic, &ids, &["late-1", "late-2"], due_in_a_minute());
     publish(&mut topic, &ids, &["now"], 0);
@@ -245,9 +250,8 @@ fn deferred_publishes_lost_to_damage_do_not_keep_others_waiting() {
 #[test]
 fn deferred_publishes_lost_in_a_power_failure_do_not_keep_others_waiting() {
     let disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
+    let mut topic = topic_with_channel(&disk);
     let ids = IdSource::new(1, 0);
-    channel(&mut topic, "c");
     publish(&mut topic, &ids, &["old"], 0);
     topic.sync(LogId::OWN).expect("syncs");
     publish(&mut topic, &ids, &["late-1", "late-2"], due_in_a_minute());
@@ -352,9 +356,8 @@ fn a_file_full_of_deferred_messages_does_not_keep_all_that_came_after_it() {
 fn ids_of_compacted_messages_are_known_although_the_log_is_lost() {
     let disk = MemoryDisk::default();
     let compacted_disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
+    let mut topic = topic_with_channel(&disk);
     let ids = IdSource::new(1, 0);
-    channel(&mut topic, "c");
     consumer(&mut topic, "c", BY, 1_000);
     publish(&mut topic, &ids, &["late"], due_in_a_minute());
     let late = ids.high_water() - IdSource::STEP;
@@ -414,8 +417,7 @@ fn with_no_memory_queue_an_ephemeral_channel_hands_over_to_whoever_waits() {
 #[test]
 fn touching_a_message_again_and_again_costs_no_memory() {
     let disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
-    channel(&mut topic, "c");
+    let mut topic = topic_with_channel(&disk);
     consumer(&mut topic, "c", BY, 1);
     publish(&mut topic, &IdSource::new(1, 0), &["a"], 0);
     let mut id = 0;
@@ -433,8 +435,7 @@ fn touching_a_message_again_and_again_costs_no_memory() {
 #[test]
 fn a_checkpoint_of_a_channel_newer_than_the_topics_defers_nothing_twice() {
     let disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
-    channel(&mut topic, "c");
+    let mut topic = topic_with_channel(&disk);
     topic.set_paused(true, NOW, &mut Wakes::default());
     let paused = topic.checkpoint(NOW, true).frame.map(|frame| frame.topic);
     publish(&mut topic, &IdSource::new(1, 0), &["late"], due_in_a_minute());
@@ -454,9 +455,8 @@ fn a_checkpoint_of_a_channel_newer_than_the_topics_defers_nothing_twice() {
 #[test]
 fn a_message_does_not_wait_for_a_consumer_whose_client_does_not_read() {
     let disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
+    let mut topic = topic_with_channel(&disk);
     let other = ConsumerId(2);
-    channel(&mut topic, "c");
     let stuck = consumer(&mut topic, "c", BY, 1);
     let good = consumer(&mut topic, "c", other, 1);
     let mut wakes = Wakes::default();
@@ -478,8 +478,7 @@ fn a_message_does_not_wait_for_a_consumer_whose_client_does_not_read() {
 #[test]
 fn publishing_deferred_messages_reads_nothing() {
     let disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
-    channel(&mut topic, "c");
+    let mut topic = topic_with_channel(&disk);
     let reads = disk.reads();
     let late = "late".repeat(10_000); // more than is kept in memory here
     publish(&mut topic, &IdSource::new(1, 0), &[late.as_str(); 9], due_in_a_minute());
@@ -492,8 +491,7 @@ fn publishing_deferred_messages_reads_nothing() {
 #[test]
 fn a_topic_that_is_deleted_hands_out_nothing_more() {
     let disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
-    channel(&mut topic, "c");
+    let mut topic = topic_with_channel(&disk);
     consumer(&mut topic, "c", BY, 10);
     publish(&mut topic, &IdSource::new(1, 0), &["a"], 0);
     topic.exit();
@@ -505,8 +503,7 @@ fn a_topic_that_is_deleted_hands_out_nothing_more() {
 #[test]
 fn what_did_not_change_since_a_clean_stop_is_not_written() {
     let disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
-    channel(&mut topic, "c");
+    let mut topic = topic_with_channel(&disk);
     assert!(topic.checkpoint(NOW, false).frame.is_some(), "it is new");
     publish(&mut topic, &IdSource::new(1, 0), &["a"], 0);
     topic.touch_grown();
@@ -527,9 +524,8 @@ fn what_did_not_change_since_a_clean_stop_is_not_written() {
 fn messages_too_large_to_be_moved_are_not_read_again_and_again() {
     let disk = MemoryDisk::default();
     let compacted_disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
+    let mut topic = topic_with_channel(&disk);
     let ids = IdSource::new(1, 0);
-    channel(&mut topic, "c");
     consumer(&mut topic, "c", BY, 10);
     publish(&mut topic, &ids, &["large".repeat(100).as_str()], due_in_a_minute());
     for _ in 0..100 {
@@ -575,9 +571,8 @@ fn messages_whose_file_is_gone_are_counted_for_who_still_wants_them() {
 fn without_a_checkpoint_only_what_was_moved_keeps_its_files() {
     let disk = MemoryDisk::default();
     let compacted_disk = MemoryDisk::default();
-    let mut topic = topic_named("t", &disk, 100);
+    let mut topic = topic_with_channel(&disk);
     let ids = IdSource::new(1, 0);
-    channel(&mut topic, "c");
     consumer(&mut topic, "c", BY, 10);
     let fill = |topic: &mut _| {
         for _ in 0..100 {

@@ -57,6 +57,8 @@ enum Origin {
 
 /// A consumer being filled: what a delivery needs besides the record itself.
 struct Filling<'a> {
+    channel: &'a mut Channel,
+    deliver: &'a mut dyn FnMut(Delivery<'_>),
     consumer: &'a mut Consumer,
     now: Now,
     left: u64,
@@ -97,6 +99,7 @@ impl Channel {
         let credit = self.credit_of(&taker);
         // The fill switches this, and so begins with a suspect.
         self.is_turn_of_new |= taker.is_canary();
+        let is_ordered = self.is_ordered();
         let mut filling = Filling {
             now,
             left: credit.min(share).min(limits.messages_max),
@@ -110,12 +113,10 @@ impl Channel {
             key_check,
             reads,
             consumer: &mut taker,
+            channel: self,
+            deliver,
         };
-        let result = if self.is_ordered() {
-            filling.fill_in_order(self, logs, deliver)
-        } else {
-            filling.fill(self, logs, deliver)
-        };
+        let result = if is_ordered { filling.fill_in_order(logs) } else { filling.fill(logs) };
         let count = filling.count;
         let mut fresh = filling.fresh;
         if self.has_throttle() {
@@ -277,76 +278,61 @@ impl Channel {
 impl Filling<'_> {
     /// Shares the consumer's credit between requeued and new messages. Pulls alternate in which
     /// come first, so that a message that is requeued again and again cannot block the others.
-    fn fill<D: Disk>(
-        &mut self,
-        channel: &mut Channel,
-        logs: &mut TopicLogs<D>,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> io::Result<()> {
-        channel.is_turn_of_new = !channel.is_turn_of_new;
+    fn fill<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> io::Result<()> {
+        self.channel.is_turn_of_new = !self.channel.is_turn_of_new;
         let all = self.left;
-        if channel.pending.ready_len() > 0 {
-            let half = if channel.is_turn_of_new { all / 2 } else { all.div_ceil(2) };
-            if channel.is_turn_of_new {
-                self.fill_new(channel, logs, all - half, deliver)?;
+        if self.channel.pending.ready_len() > 0 {
+            let half = if self.channel.is_turn_of_new { all / 2 } else { all.div_ceil(2) };
+            if self.channel.is_turn_of_new {
+                self.fill_new(logs, all - half)?;
             }
-            self.fill_requeued(channel, logs, half, deliver)?;
+            self.fill_requeued(logs, half)?;
         }
         let left = self.left;
-        self.fill_new(channel, logs, left, deliver)?;
+        self.fill_new(logs, left)?;
         let left = self.left;
-        self.fill_requeued(channel, logs, left, deliver)
+        self.fill_requeued(logs, left)
     }
 
     /// As [`fill`](Self::fill). Keys that have become free come before new messages.
-    fn fill_in_order<D: Disk>(
-        &mut self,
-        channel: &mut Channel,
-        logs: &mut TopicLogs<D>,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> io::Result<()> {
-        if !self.wants_more() || !channel.learn_keys(logs, self.key_check)? {
+    fn fill_in_order<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> io::Result<()> {
+        if !self.wants_more() || !self.channel.learn_keys(logs, self.key_check)? {
             return Ok(());
         }
-        while let Some(compacted) = channel.unread_compacted() {
+        while let Some(compacted) = self.channel.unread_compacted() {
             if !self.wants_more()
-                || !self.read_log(channel, logs, compacted, 0, deliver)?
-                || channel.cursors.wait_for_repair()
+                || !self.read_log(logs, compacted, 0)?
+                || self.channel.cursors.wait_for_repair()
             {
                 return Ok(());
             }
         }
         // A message that is requeued again and again gets every second pull.
-        channel.is_turn_of_new = !channel.is_turn_of_new;
+        self.channel.is_turn_of_new = !self.channel.is_turn_of_new;
         let all = self.left;
-        self.fill_requeued(channel, logs, (all + u64::from(!channel.is_turn_of_new)) / 2, deliver)?;
+        self.fill_requeued(logs, (all + u64::from(!self.channel.is_turn_of_new)) / 2)?;
         loop {
-            self.fill_free_keys(channel, logs, deliver)?;
-            let has_read = self.fill_oldest_first(channel, logs, deliver)?;
+            self.fill_free_keys(logs)?;
+            let has_read = self.fill_oldest_first(logs)?;
             // Keys may have waited for the messages that were just read.
-            if !has_read || !channel.pending.key_queues().is_some_and(KeyQueues::has_early) {
+            if !has_read || !self.channel.pending.key_queues().is_some_and(KeyQueues::has_early) {
                 break;
             }
         }
-        channel.count_behind();
-        self.fill_requeued(channel, logs, all, deliver)
+        self.channel.count_behind();
+        self.fill_requeued(logs, all)
     }
 
     /// Delivers the first message of each key that has become free.
-    fn fill_free_keys<D: Disk>(
-        &mut self,
-        channel: &mut Channel,
-        logs: &mut TopicLogs<D>,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> io::Result<()> {
+    fn fill_free_keys<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> io::Result<()> {
         let before = self.count;
-        let oldest_unread = channel.oldest_unread_id(logs);
+        let oldest_unread = self.channel.oldest_unread_id(logs);
         while self.wants_more()
-            && !channel.lacks_older_messages()
-            && channel.give_turn(oldest_unread)
+            && !self.channel.lacks_older_messages()
+            && self.channel.give_turn(oldest_unread)
         {
-            channel.is_dirty = true;
-            self.redeliver(channel, logs, deliver)?;
+            self.channel.is_dirty = true;
+            self.redeliver(logs)?;
         }
         // The next message of a key waits for this one, so it must not wait in an output buffer.
         self.fresh += self.count - before;
@@ -354,77 +340,56 @@ impl Filling<'_> {
     }
 
     /// Reads all logs, merged by id. Returns whether it has got further, and met no damage.
-    fn fill_oldest_first<D: Disk>(
-        &mut self,
-        channel: &mut Channel,
-        logs: &mut TopicLogs<D>,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> io::Result<bool> {
+    fn fill_oldest_first<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> io::Result<bool> {
         let mut has_read = false;
         while self.wants_more()
-            && !channel.cursors.wait_for_repair()
-            && !channel.reads_no_further()
-            && let Some((log_id, until_id)) = channel.oldest_unread(logs)
+            && !self.channel.cursors.wait_for_repair()
+            && !self.channel.reads_no_further()
+            && let Some((log_id, until_id)) = self.channel.oldest_unread(logs)
         {
             self.until_id = Some(until_id);
-            if !self.read_log(channel, logs, log_id, 0, deliver)? {
+            if !self.read_log(logs, log_id, 0)? {
                 break;
             }
             has_read = true;
         }
-        Ok(has_read && !channel.cursors.wait_for_repair())
+        Ok(has_read && !self.channel.cursors.wait_for_repair())
     }
 
     /// Delivers up to `count` messages that are ready again.
-    fn fill_requeued<D: Disk>(
-        &mut self,
-        channel: &mut Channel,
-        logs: &mut TopicLogs<D>,
-        count: u64,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> io::Result<()> {
+    fn fill_requeued<D: Disk>(&mut self, logs: &mut TopicLogs<D>, count: u64) -> io::Result<()> {
         let stop_at = self.left.saturating_sub(count);
         while self.wants_more() && self.left > stop_at {
             if self.consumer.is_canary()
-                && let Some(id) = channel.pending.advance_suspect()
+                && let Some(id) = self.channel.pending.advance_suspect()
             {
                 self.consumer.note_suspect(id);
-            } else if channel.pending.first_ready().is_none() {
+            } else if self.channel.pending.first_ready().is_none() {
                 break;
             }
-            channel.is_dirty = true;
-            self.redeliver(channel, logs, deliver)?;
+            self.channel.is_dirty = true;
+            self.redeliver(logs)?;
         }
         Ok(())
     }
 
     /// Delivers up to `count` new messages, from one log after the other. A replay merges them.
-    fn fill_new<D: Disk>(
-        &mut self,
-        channel: &mut Channel,
-        logs: &mut TopicLogs<D>,
-        count: u64,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> io::Result<()> {
+    fn fill_new<D: Disk>(&mut self, logs: &mut TopicLogs<D>, count: u64) -> io::Result<()> {
         let stop_at = self.left.saturating_sub(count);
         while self.wants_more()
             && self.left > stop_at
-            && let Some(id) = self.choose_log(channel, logs)
-            && self.read_log(channel, logs, id, stop_at, deliver)?
+            && let Some(id) = self.choose_log(logs)
+            && self.read_log(logs, id, stop_at)?
         {}
         Ok(())
     }
 
-    fn choose_log<D: Disk>(
-        &mut self,
-        channel: &mut Channel,
-        logs: &mut TopicLogs<D>,
-    ) -> Option<LogId> {
+    fn choose_log<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> Option<LogId> {
         self.until_id = None;
-        if !logs.has_others() || !channel.cursors.has_replay() {
-            return channel.cursors.next_to_read();
+        if !logs.has_others() || !self.channel.cursors.has_replay() {
+            return self.channel.cursors.next_to_read();
         }
-        let (log_id, until_id) = channel.oldest_unread(logs)?;
+        let (log_id, until_id) = self.channel.oldest_unread(logs)?;
         self.until_id = Some(until_id);
         Some(log_id)
     }
@@ -432,24 +397,22 @@ impl Filling<'_> {
     /// As [`read`](Self::read). Returns whether the cursor has moved, or waits for a repair.
     fn read_log<D: Disk>(
         &mut self,
-        channel: &mut Channel,
         logs: &mut TopicLogs<D>,
         id: LogId,
         stop_at: u64,
-        deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<bool> {
         let Some(log) = logs.get_mut(id) else { return Ok(false) };
-        let Some(mut cursor) = channel.cursors.take(id) else { return Ok(false) };
+        let Some(mut cursor) = self.channel.cursors.take(id) else { return Ok(false) };
         let from = (cursor.next, cursor.front());
         let before = self.count;
-        let read = self.read(channel, id, &mut log.records, &mut cursor, stop_at, deliver);
+        let read = self.read(id, &mut log.records, &mut cursor, stop_at);
         cursor.waits_for_repair |= cursor.has_unread() && log.records.waits_at(cursor.front());
         let has_moved = (cursor.next, cursor.front()) != from || cursor.waits_for_repair;
-        channel.cursors.put(id, cursor);
-        channel.is_dirty = true;
+        self.channel.cursors.put(id, cursor);
+        self.channel.is_dirty = true;
         self.fresh += self.count - before;
-        if !channel.copies.is_empty() && channel.cursors.first_unread().is_none() {
-            channel.copies.clear();
+        if !self.channel.copies.is_empty() && self.channel.cursors.first_unread().is_none() {
+            self.channel.copies.clear();
         }
         read.map(|()| has_moved)
     }
@@ -458,12 +421,10 @@ impl Filling<'_> {
     /// jump, and where the cursor and its replay take turns.
     fn read<D: Disk>(
         &mut self,
-        channel: &mut Channel,
         id: LogId,
         log: &mut Log<D>,
         cursor: &mut ChannelCursor,
         stop_at: u64,
-        deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
         let next_jump = cursor.take_jumps();
         let is_replay = cursor.is_replay_next();
@@ -483,16 +444,16 @@ impl Filling<'_> {
                 && cursor.front() > from
                 && !id.is_compacted()
             {
-                has_stopped_early = record.id >= until_id || channel.reads_no_further();
+                has_stopped_early = record.id >= until_id || self.channel.reads_no_further();
                 if has_stopped_early {
                     mutant!(DropsOnKeyQueueOverflow, cursor.next = record.next);
                     return ControlFlow::Break(());
                 }
             }
             if is_replay {
-                self.visit_replayed(channel, id, cursor, &record, deliver);
+                self.visit_replayed(id, cursor, &record);
             } else {
-                self.visit(channel, id, cursor, &record, deliver);
+                self.visit(id, cursor, &record);
             }
             if self.wants_more() && self.left > stop_at && (!is_replay || cursor.is_replay_next()) {
                 ControlFlow::Continue(())
@@ -515,46 +476,32 @@ impl Filling<'_> {
     }
 
     #[inline] // for each delivery
-    fn visit(
-        &mut self,
-        channel: &mut Channel,
-        log_id: LogId,
-        cursor: &mut ChannelCursor,
-        record: &Record<'_>,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) {
+    fn visit(&mut self, log_id: LogId, cursor: &mut ChannelCursor, record: &Record<'_>) {
         cursor.next = record.next;
         if self.until_id.is_some() && !cursor.elsewhere.contains(record.position.seq) {
-            channel.last_merged = Some(Stamp::of(record));
+            self.channel.last_merged = Some(Stamp::of(record));
         }
-        if channel.skips(log_id, cursor, record, self.now) {
+        if self.channel.skips(log_id, cursor, record, self.now) {
             return self.count_skipped(record);
         }
-        self.offer(channel, log_id, record, Origin::New, deliver);
+        self.offer(log_id, record, Origin::New);
     }
 
-    fn visit_replayed(
-        &mut self,
-        channel: &mut Channel,
-        log_id: LogId,
-        cursor: &mut ChannelCursor,
-        record: &Record<'_>,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) {
+    fn visit_replayed(&mut self, log_id: LogId, cursor: &mut ChannelCursor, record: &Record<'_>) {
         let is_replayed = cursor.will_replay(record.position.seq);
         cursor.advance_replay(record.next);
         if !is_replayed {
             self.count_skipped(record);
-        } else if channel.is_copy(record) {
-            channel.pending.updates.finish(log_id, record.position.seq, record.next.seq);
+        } else if self.channel.is_copy(record) {
+            self.channel.pending.updates.finish(log_id, record.position.seq, record.next.seq);
             self.count_skipped(record);
         } else if record.deliver_at > self.now.wall {
             let due = self.now.due(record.deliver_at, record.timestamp);
-            channel.defer(PendingMessage::new(log_id, record), due);
+            self.channel.defer(PendingMessage::new(log_id, record), due);
             self.count_skipped(record);
         } else {
             let never_expires = cursor.never_expires(record.position.seq);
-            self.offer(channel, log_id, record, Origin::Replay { never_expires }, deliver);
+            self.offer(log_id, record, Origin::Replay { never_expires });
         }
     }
 
@@ -566,59 +513,45 @@ impl Filling<'_> {
 
     /// Delivers a record that was just read, unless it must wait for its key.
     #[inline] // for each delivery
-    fn offer(
-        &mut self,
-        channel: &mut Channel,
-        log_id: LogId,
-        record: &Record<'_>,
-        origin: Origin,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) {
+    fn offer(&mut self, log_id: LogId, record: &Record<'_>, origin: Origin) {
         let mut pending = PendingMessage { turn: Turn::Has, ..PendingMessage::new(log_id, record) };
         if self.handling.keeps_bodies {
             pending = pending.with_body(record.body);
         }
-        if let Some(cause) = channel.take_cause_of_unread(pending.id) {
-            return channel.set_aside(PendingMessage { turn: Turn::Waits, ..pending }, cause);
+        if let Some(cause) = self.channel.take_cause_of_unread(pending.id) {
+            return self.channel.set_aside(PendingMessage { turn: Turn::Waits, ..pending }, cause);
         }
-        if channel.is_ordered() && channel.must_wait(&pending, record, self.key_check) {
+        if self.channel.is_ordered() && self.channel.must_wait(&pending, record, self.key_check) {
             self.count_skipped(record);
-            return channel.pass(pending, record.deliver_at == 0 && origin == Origin::New);
+            return self.channel.pass(pending, record.deliver_at == 0 && origin == Origin::New);
         }
         let may_expire = origin != Origin::Replay { never_expires: true };
-        self.take(channel, pending, record.body, may_expire.then_some(record), deliver);
+        self.take(pending, record.body, may_expire.then_some(record));
     }
 
     /// Each delivery passes here. A message without a `record` never expires.
-    fn take(
-        &mut self,
-        channel: &mut Channel,
-        pending: PendingMessage,
-        body: &[u8],
-        record: Option<&Record<'_>>,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) {
+    fn take(&mut self, pending: PendingMessage, body: &[u8], record: Option<&Record<'_>>) {
         // Its bytes count in any case, so that a pull which delivers nothing ends.
         self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
-        let is_id_in_use = self.may_have_duplicate_ids && channel.is_in_flight(pending.id)
-            || channel.has_lease_of_other_job(&pending, self.consumer);
+        let is_id_in_use = self.may_have_duplicate_ids && self.channel.is_in_flight(pending.id)
+            || self.channel.has_lease_of_other_job(&pending, self.consumer);
         if is_id_in_use {
-            return channel.defer_duplicate_id(pending, self.now);
+            return self.channel.defer_duplicate_id(pending, self.now);
         }
         if let Some(record) = record.filter(|record| self.has_expired(&pending, record)) {
-            return channel.end_expired(pending, is_returned(record), self.handling, self.now);
+            return self.channel.end_expired(pending, is_returned(record), self.handling, self.now);
         }
 
-        channel.counters.deliveries[self.consumer.locality() as usize] += 1;
+        self.channel.counters.deliveries[self.consumer.locality() as usize] += 1;
         if self.consumer.samples_out() {
-            return channel.pending.updates.finish_one(&pending);
+            return self.channel.pending.updates.finish_one(&pending);
         }
         let timestamp = pending.timestamp;
         let id = pending.id;
-        let attempts = channel.start(pending, self.consumer, self.now);
+        let attempts = self.channel.start(pending, self.consumer, self.now);
         self.count += 1;
         self.left -= 1;
-        deliver(Delivery { timestamp, attempts, id, body });
+        (self.deliver)(Delivery { timestamp, attempts, id, body });
     }
 
     fn has_expired(&self, pending: &PendingMessage, record: &Record<'_>) -> bool {
@@ -626,45 +559,40 @@ impl Filling<'_> {
         self.cut.has_expired(record)
     }
 
-    fn redeliver<D: Disk>(
-        &mut self,
-        channel: &mut Channel,
-        logs: &mut TopicLogs<D>,
-        deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> io::Result<()> {
-        if channel.learn_repaired_key(logs, self.key_check)? || channel.sets_aside() {
+    fn redeliver<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> io::Result<()> {
+        if self.channel.learn_repaired_key(logs, self.key_check)? || self.channel.sets_aside() {
             // This counts, so that a pull that sets many aside ends.
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
             return Ok(());
         }
-        let Some(pending) = channel.pending.first_ready().cloned() else {
+        let Some(pending) = self.channel.pending.first_ready().cloned() else {
             return Ok(());
         };
-        if pending.body.is_none() && channel.is_elsewhere(&pending) {
-            channel.pending.take_ready();
+        if pending.body.is_none() && self.channel.is_elsewhere(&pending) {
+            self.channel.pending.take_ready();
             return Ok(());
         }
-        let is_handed_over = channel.cursors.is_handed_over(pending.log_id);
-        let may_expire = !channel.cursors.never_expires(&pending);
+        let is_handed_over = self.channel.cursors.is_handed_over(pending.log_id);
+        let may_expire = !self.channel.cursors.never_expires(&pending);
         let mut take = |body: &[u8], record: Option<&Record<'_>>| {
-            if let Some(pending) = channel.pending.take_ready() {
-                self.take(channel, pending, body, record.filter(|_| may_expire), deliver);
+            if let Some(pending) = self.channel.pending.take_ready() {
+                self.take(pending, body, record.filter(|_| may_expire));
             }
         };
         if !is_handed_over && logs.record_of(&pending, &mut take)? {
             return Ok(());
         }
-        let Some(pending) = channel.pending.take_ready() else { return Ok(()) };
+        let Some(pending) = self.channel.pending.take_ready() else { return Ok(()) };
         if is_handed_over || logs.may_repair(&pending) {
             // Readers skip damage that no reachable node can repair. In that case the message does
             // not block its key either.
             let keeps_key = is_handed_over || logs.waits_at(&pending);
             let turn = if keeps_key { pending.turn } else { Turn::Waits };
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
-            channel.defer(PendingMessage { turn, ..pending }, self.now.after(STALLED_DELAY));
+            self.channel.defer(PendingMessage { turn, ..pending }, self.now.after(STALLED_DELAY));
         } else {
             // The record was damaged after its delivery, so it cannot be delivered again.
-            channel.pending.updates.finish_one(&pending);
+            self.channel.pending.updates.finish_one(&pending);
         }
         Ok(())
     }
