@@ -20,6 +20,10 @@ const MIXED_LOOKUPS_FOR: Duration = Duration::from_secs(30);
 /// the hold lingers for the rest of that time.
 const NEW_GROUP_FOR: Duration = Duration::from_secs(12);
 
+/// How long after its start a node without members stops waiting for their topics. A real node
+/// holds its first lookups and publishes for this long.
+const ALONE_AFTER: Duration = Duration::from_secs(1);
+
 /// How many members a new machine asks whether a seed's name is new. Datagrams may be lost.
 const NEW_NAME_REQUESTS: u8 = 8;
 
@@ -92,7 +96,7 @@ impl Cluster {
     /// The node at which a library should subscribe to a topic that no node has. Its subscription
     /// creates topic and channel, so that the channel gets the first message of any node.
     ///
-    /// It is `None` for a topic that may exist elsewhere, or that has been deleted. The caller must
+    /// It is `None` while this node fetches the cluster's topics, and for a deleted one. The caller must
     /// also ask the cluster's settings about deletions.
     pub fn node_for_unknown_topic(
         &mut self,
@@ -100,7 +104,10 @@ impl Cluster {
         topic: &str,
     ) -> Option<(NodeId, Arc<ProducerRecord>)> {
         mutant!(NamesNoNodeForUnknownTopic, return None);
-        let knows_topics = self.catalogue.has_joined() && !self.is_catching_up(now, Duration::MAX);
+        // A node that no seed answers takes publishes all the same, so its consumers need channels.
+        let is_alone = self.membership.active().is_empty()
+            && now.since(self.catch_up.started()) >= ALONE_AFTER;
+        let knows_topics = is_alone || !self.is_catching_up(now, Duration::MAX);
         let was_deleted =
             self.catalogue.has_known_topic(topic) && !mutant!(NamesNodeForDeletedTopic);
         if !knows_topics || was_deleted || !is_valid_name(topic.as_bytes()) {

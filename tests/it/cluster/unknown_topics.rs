@@ -65,7 +65,7 @@ fn a_deleted_topic_gets_no_node_also_after_a_restart() {
 }
 
 #[test]
-fn a_draining_node_names_another_and_one_that_has_not_joined_none() {
+fn a_draining_node_names_another() {
     let cluster = Cluster::of(2);
     // It stays for as long as a consumer has this message.
     cluster.nodes[0].post_ok("/pub?topic=busy", b"1");
@@ -74,10 +74,13 @@ fn a_draining_node_names_another_and_one_that_has_not_joined_none() {
     cluster.nodes[0].post_ok("/drain", b"");
     let other = Some(vec![cluster.nodes[1].tcp_port()]);
     assert_eq!(look_up(&cluster.nodes[0], "t", &[GO_NSQ]), other);
+}
 
+#[test]
+fn a_node_whose_seed_is_down_names_itself_because_it_takes_publishes() {
     let absent = Nsqd::prepare(&[]);
-    let mut alone = Nsqd::prepare(&["-init-grace=1ms"]);
+    let mut alone = Nsqd::prepare(&[]);
     alone.set_seeds(vec![absent.gossip()]);
     alone.launch();
-    assert_eq!(look_up(&alone, "t", &[GO_NSQ]), None);
+    assert_eq!(look_up(&alone, "t", &[GO_NSQ]), Some(vec![alone.tcp_port()]));
 }
