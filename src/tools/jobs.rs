@@ -85,8 +85,13 @@ struct Command {
 impl Command {
     async fn run(&self, query: &str) -> Result<(), String> {
         let progress = Arc::default();
-        let mut result =
-            with_progress(&progress, self.request(query).await?.count(&progress)).await;
+        let request = self.request(query).await?;
+        // Jobs may begin to run during a count, so there is none that nobody would read.
+        let is_confirmed = self.flags.yes && !self.flags.dry_run && self.ids.is_empty();
+        let mut result = match is_confirmed {
+            true => with_progress(&progress, request.make(&progress)).await,
+            false => with_progress(&progress, request.count(&progress)).await,
+        };
         if result.nodes().is_empty() {
             return Err(match result.failures() {
                 [] => "no node has this channel".to_owned(),
@@ -99,7 +104,7 @@ impl Command {
             return Err(format!("{}, with -contains", failure.reason));
         }
 
-        if !self.flags.dry_run {
+        if !self.flags.dry_run && !is_confirmed {
             let found = result.sum();
             if found.count + found.running > 0 || self.flags.yes {
                 self.flags.confirm(&self.lines(&result, "would be "), &self.risk(found.count))?;

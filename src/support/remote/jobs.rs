@@ -9,15 +9,23 @@ use std::time::Duration;
 
 pub use grapevine_broker::JobAction;
 use grapevine_executor::{JOB_ROUND_PAUSE, JobObstacle, JobOutcome, JobRounds};
+use grapevine_protocol::documents::MembersDocument;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::fan_out::{Replies, Timeout, side_by_side};
+use crate::down::nodes_up;
+use crate::fan_out::{Replies, Timeout, side_by_side, split, spread};
 use crate::search::Progress;
 use crate::servers::{Servers, Unanswered, escaped};
 
 /// For how long a request is repeated. A failover takes less.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How often the other nodes are asked about one that has not answered yet.
+const DOWN_CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Most nodes that are asked about it.
+const WITNESSES_MAX: usize = 3;
 
 /// For each node, the chapters that it leaves out.
 type Done = BTreeMap<String, BTreeSet<String>>;
@@ -162,27 +170,59 @@ impl JobsRequest {
         done: Done,
         progress: &Arc<Progress>,
     ) -> Replies<JobsDocument> {
-        side_by_side(&self.nodes, Timeout::Full, |node| {
-            let Self { servers, mut path, .. } = self.clone();
+        let replies = side_by_side(&self.nodes, Timeout::Full, |node| {
+            let mut request = self.clone();
             if let Some(done) = done.get(&node).filter(|done| !done.is_empty()) {
-                path += &format!("&done={}", escaped(&Vec::from_iter(done.clone()).join(",")));
+                let done = Vec::from_iter(done.clone()).join(",");
+                request.path += &format!("&done={}", escaped(&done));
             }
             let progress = Arc::clone(progress);
             async move {
-                let mut last = JobsDocument { search: "new".to_owned(), ..JobsDocument::default() };
-                while !last.search.is_empty() {
-                    let path = format!("{path}&search={}", escaped(&last.search));
-                    let next: JobsDocument = match is_dry_run {
-                        true => servers.get(&node, &path).await?,
-                        false => servers.post_for(&node, &path).await?,
-                    };
-                    progress.advance([last.searched, next.searched], [last.total, next.total]);
-                    last = next;
+                tokio::select! {
+                    answer = request.at_node(&node, is_dry_run, &progress) => answer.map(Some),
+                    // Its jobs fail over meanwhile, and would run before the next round.
+                    () = request.until_down(&node) => Ok(None),
                 }
-                Ok(last)
             }
-        })
-        .await
+        });
+        let replies = replies.await.into_iter();
+        replies.filter_map(|(node, reply)| Some((node, reply.transpose()?))).collect()
+    }
+
+    async fn at_node(
+        &self,
+        node: &str,
+        is_dry_run: bool,
+        progress: &Progress,
+    ) -> Result<JobsDocument, Unanswered> {
+        let mut last = JobsDocument { search: "new".to_owned(), ..JobsDocument::default() };
+        while !last.search.is_empty() {
+            let path = format!("{}&search={}", self.path, escaped(&last.search));
+            let next: JobsDocument = match is_dry_run {
+                true => self.servers.get(node, &path).await?,
+                false => self.servers.post_for(node, &path).await?,
+            };
+            progress.advance([last.searched, next.searched], [last.total, next.total]);
+            last = next;
+        }
+        Ok(last)
+    }
+
+    /// Returns when all other nodes that answer take `node` for down.
+    async fn until_down(&self, node: &str) {
+        let others = Vec::from_iter(self.nodes.iter().filter(|it| *it != node).cloned());
+        let others = spread(others, WITNESSES_MAX);
+        let is_down = |view: &MembersDocument| {
+            view.members.iter().any(|it| it.name() == node)
+                && !nodes_up(&view.members).iter().any(|it| it == node)
+        };
+        loop {
+            sleep(DOWN_CHECK_PERIOD).await;
+            let (views, _) = split(self.servers.get_all(&others, "/members", Timeout::Brief).await);
+            if !views.is_empty() && views.iter().all(|(_, view)| is_down(view)) {
+                return;
+            }
+        }
     }
 }
 

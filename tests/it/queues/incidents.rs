@@ -50,6 +50,19 @@ fn a_cancellation_outlasts_a_failover_and_a_retry_keeps_attempts_and_delays() {
 }
 
 #[test]
+fn a_cancellation_waits_for_a_frozen_node_only_until_it_is_down() {
+    let cluster = safe_cluster(&[]);
+    for node in &cluster.nodes {
+        node.post_ok("/pub?topic=t&defer=30m", b"ann");
+    }
+    cluster.nodes[2].freeze();
+    let command = "cancel -yes -contains=ann -http-client-request-timeout=1h t/c";
+    let (_, said) = crate::support::tool(&cluster.nodes[0], command);
+    assert!(said.contains("cancelled: 2 jobs"), "{said}");
+    assert_eq!(counts(&cluster.nodes[..2]), [0, 0]);
+}
+
+#[test]
 fn a_named_job_that_runs_or_is_finished_is_reported() {
     let cluster = Cluster::of(1);
     let node = &cluster.nodes[0];
