@@ -406,7 +406,7 @@ impl Replicator {
         self.hanging.forget(node);
         self.stream_lost(now, node);
 
-        let was_forgotten = self.is_forgotten(now, node);
+        let was_forgotten = self.was_given_up(node);
         self.streams.insert(node, Stream { was_forgotten, ..Stream::new(epoch) });
         self.liveness.stream_opened(now, node, epoch);
         self.absences.end(node);

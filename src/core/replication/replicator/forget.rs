@@ -56,13 +56,14 @@ impl Replicator {
     /// Whether this node has given up on the disk of `node`. A node that was drained or replaced
     /// may still come back with old replicas, so finished chapters are remembered for it.
     pub(super) fn is_forgotten(&self, now: Moment, node: NodeId) -> bool {
-        if self.streams.contains_key(&node) {
-            return false;
-        }
-        self.has_outlasted_limit(node)
-            // The table lacks members without a stream, and nodes that only a chapter names.
-            || self.absence_of(now, node) >= Some(self.forget_after_of(node))
-            || self.nodes.status(node) == NodeStatus::Forgotten
+        // The table lacks members without a stream, and nodes that only a chapter names.
+        let is_long_absent = || self.absence_of(now, node) >= Some(self.forget_after_of(node));
+        !self.streams.contains_key(&node) && (self.was_given_up(node) || is_long_absent())
+    }
+
+    /// The same for a node that opens a stream. One that this process has never seen may be new.
+    pub(super) fn was_given_up(&self, node: NodeId) -> bool {
+        self.has_outlasted_limit(node) || self.nodes.status(node) == NodeStatus::Forgotten
     }
 
     /// Counts the time since the last list of members for the nodes that are not in it.

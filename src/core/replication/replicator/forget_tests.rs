@@ -52,6 +52,19 @@ fn each_node_is_forgotten_after_its_own_time_also_by_nodes_that_restart_or_join(
 }
 
 #[test]
+fn a_node_that_has_long_run_does_not_tell_a_stranger_that_it_was_forgotten() {
+    let mut nodes = Nodes::new(2, Config::default());
+    nodes.write_chapter(5, 10, 2);
+    nodes.kill(0);
+    nodes.kill(1);
+    add(&mut nodes, 2, 10 * SECOND);
+    run(&mut nodes, 20);
+    nodes.start(1);
+    run(&mut nodes, 2);
+    assert!(!nodes.core(1).has_stale_replicas());
+}
+
+#[test]
 fn the_replicas_of_a_forgotten_node_are_replaced_without_waiting_for_repair_after() {
     let mut nodes = Nodes::new(3, Config { forget_after: 5 * SECOND, ..Config::default() });
     let chapter = nodes.write_chapter(20, 10, 2);
