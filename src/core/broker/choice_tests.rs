@@ -7,7 +7,9 @@ use std::time::Duration;
 use grapevine_protocol::TopicName;
 use grapevine_storage::MemoryDisk;
 
-use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, open, publish, settings, topic_named};
+use crate::edge_tests::{
+    MINUTE, NOW, Woken, channel, later, open, publish, settings, topic_with_channel,
+};
 use crate::{
     ConsumerId, ConsumerSettings, Delivery, IdSource, Locality, PullLimits, Settings, Signal,
     SubscribeError, Topic, Wakes,
@@ -53,8 +55,7 @@ fn three_that_wait(rdy: u64) -> (Topic<MemoryDisk>, [Arc<Woken>; 3]) {
 }
 
 fn three_that_wait_with(rdy: u64, is_topology_aware: bool) -> (Topic<MemoryDisk>, [Arc<Woken>; 3]) {
-    let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-    channel(&mut topic, "c");
+    let mut topic = topic_with_channel(&MemoryDisk::default());
     let consumers =
         [(FAR, Locality::Global), (SAME_REGION, Locality::Region), (NEAR, Locality::Zone)];
     let signals = consumers.map(|(id, locality)| {
@@ -155,8 +156,7 @@ fn a_message_requeued_is_offered_near_first_and_counted_again() {
 
 /// Returns the consumer that gets a message of `FAR` after `happen` makes it ready again.
 fn taker_after(happen: fn(&mut Topic<MemoryDisk>, u64, &mut Wakes), after: Duration) -> ConsumerId {
-    let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-    channel(&mut topic, "c");
+    let mut topic = topic_with_channel(&MemoryDisk::default());
     let mut pending = 0;
     let mut wakes = Wakes::default();
     for (id, locality) in [(FAR, Locality::Global), (NEAR, Locality::Zone)] {
@@ -239,8 +239,7 @@ fn a_message_kept_for_a_near_consumer_that_leaves_goes_to_the_next() {
 fn a_sampled_share_is_delivered_and_the_rest_is_gone() {
     let mut shares = Vec::new();
     for seed in 1..=5 {
-        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-        channel(&mut topic, "c");
+        let mut topic = topic_with_channel(&MemoryDisk::default());
         let wanted = Wanted { sample_rate: 20, seed, ..Wanted::at(NEAR, Locality::Zone) };
         subscribe(&mut topic, wanted).expect("subscribes");
         topic.set_ready("c", NEAR, 2_500);
@@ -260,8 +259,7 @@ fn a_sampled_share_is_delivered_and_the_rest_is_gone() {
 
 #[test]
 fn a_pull_that_samples_everything_out_ends_after_as_many_bytes_as_any_other() {
-    let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-    channel(&mut topic, "c");
+    let mut topic = topic_with_channel(&MemoryDisk::default());
     let wanted = Wanted { sample_rate: 1, ..Wanted::at(NEAR, Locality::Global) };
     subscribe(&mut topic, wanted).expect("subscribes");
     topic.set_ready("c", NEAR, 2_500);

@@ -208,7 +208,7 @@ mod tests {
 
     use super::*;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, policy_for_all, publish, topic_named,
+        BY, MINUTE, NOW, consumer, drain, later, policy_for_all, publish, topic_with_channel,
     };
     use crate::{IdSource, Rules, Topic};
 
@@ -219,8 +219,7 @@ mod tests {
     }
 
     fn topic_with(deliver_at: i64) -> Topic<MemoryDisk> {
-        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-        channel(&mut topic, "c");
+        let mut topic = topic_with_channel(&MemoryDisk::default());
         consumer(&mut topic, "c", BY, 10);
         publish(&mut topic, &IdSource::new(1, 0), &["x"], deliver_at);
         topic

@@ -79,7 +79,7 @@ pub(crate) fn channel(topic: &mut Topic<MemoryDisk>, name: &str) {
 }
 
 /// The topic `t` with the channel `c`.
-fn topic_with_channel(disk: &MemoryDisk) -> Topic<MemoryDisk> {
+pub(crate) fn topic_with_channel(disk: &MemoryDisk) -> Topic<MemoryDisk> {
     let mut topic = topic_named("t", disk, 100);
     channel(&mut topic, "c");
     topic
@@ -618,9 +618,8 @@ fn a_channel_without_its_checkpoint_gets_compacted_messages_too() {
 #[test]
 fn a_message_that_timed_out_goes_to_a_consumer_that_waits() {
     for rdy in [1, 10] {
-        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        let mut topic = topic_with_channel(&MemoryDisk::default());
         let hangs = ConsumerId(2);
-        channel(&mut topic, "c");
         consumer(&mut topic, "c", hangs, rdy);
         let pull = |topic: &mut Topic<MemoryDisk>, now| {
             let limits = PullLimits { messages_max: 10, bytes_max: 100 };
@@ -645,9 +644,8 @@ fn a_message_that_timed_out_goes_to_a_consumer_that_waits() {
 
 #[test]
 fn a_message_is_for_the_consumer_that_was_woken_for_it() {
-    let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+    let mut topic = topic_with_channel(&MemoryDisk::default());
     let busy = ConsumerId(2);
-    channel(&mut topic, "c");
     consumer(&mut topic, "c", BY, 1);
     consumer(&mut topic, "c", busy, 1);
     let limits = PullLimits { messages_max: 1, bytes_max: 1 };
@@ -681,9 +679,8 @@ fn a_consumer_is_in_the_wait_queue_from_its_timeout_on() {
 
 #[test]
 fn a_pull_skips_only_so_many_deferred_messages() {
-    let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+    let mut topic = topic_with_channel(&MemoryDisk::default());
     let ids = IdSource::new(1, 0);
-    channel(&mut topic, "c");
     publish(&mut topic, &ids, &["late"; 100], due_in_a_minute());
     publish(&mut topic, &ids, &["now"], 0);
     consumer(&mut topic, "c", BY, 1);

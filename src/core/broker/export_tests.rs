@@ -291,6 +291,12 @@ impl History {
         }
     }
 
+    fn export_all(&mut self) {
+        while self.export() || !self.in_flight.is_empty() {
+            self.answer(true);
+        }
+    }
+
     /// Checks that the statistics show all that is owed, and that consumers get exactly that.
     fn finish_all(&mut self) {
         let stats = self.topic.lock().stats(self.now, &|_| true);
@@ -351,9 +357,7 @@ fn another_node_goes_on_where_each_channel_was() {
 
 fn export_all(history: &mut History) {
     history.live(600);
-    while history.export() || !history.in_flight.is_empty() {
-        history.answer(true);
-    }
+    history.export_all();
     assert_eq!(history.topic.lock().unexported(), 0);
     let is_paused = history.topic.lock().is_paused();
     history.topic = topic(history.is_ordered, history.is_retained, settings(), history.now);
@@ -374,9 +378,7 @@ fn export_and_replay(history: &mut History) {
     // What stays in the own log for lack of space is replayed only after its export.
     history.size.file_bytes_max = u64::MAX;
     history.live(600);
-    while history.export() || !history.in_flight.is_empty() {
-        history.answer(true);
-    }
+    history.export_all();
     history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
     history.add_chapters();
     history.finish_all();
@@ -410,9 +412,7 @@ fn a_file_that_is_given_up_is_not_exported_after_its_unfinished_messages() {
         history.size.large_file = LargeFile::GiveUp;
         history.live(600);
         history.set_paused(false);
-        while history.export() || !history.in_flight.is_empty() {
-            history.answer(true);
-        }
+        history.export_all();
         history.size.file_bytes_max = u64::MAX;
         history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());
         assert!(!history.write_chapter(|_| {}), "seed {seed}");
@@ -427,9 +427,7 @@ fn finished_messages_follow_in_parts_and_a_replay_skips_those_that_went_ahead() 
         let mut history = History::new(seed);
         history.live(600);
         history.set_paused(false);
-        while history.export() || !history.in_flight.is_empty() {
-            history.answer(true);
-        }
+        history.export_all();
         history.size.large_file = LargeFile::Divide;
         history.size.bytes_max = 100;
         history.topic.lock().set_exporting(false, history.now, &mut Wakes::default());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_storage::{Batch, MemoryDisk};
 
-use crate::edge_tests::{NOW, Woken, channel, consumer, later, publish, recover, topic_named};
+use crate::edge_tests::{NOW, Woken, consumer, later, publish, recover, topic_with_channel};
 use crate::{
     ConsumerId, DeadLetter, IdSource, Now, Pattern, Policies, Policy, PullLimits, Rules, Topic,
     Wakes,
@@ -38,8 +38,7 @@ pub(super) struct Bench {
 impl Bench {
     pub(super) fn new(rules: Rules) -> Self {
         let disk = MemoryDisk::default();
-        let mut topic = topic_named("t", &disk, 100);
-        channel(&mut topic, "c");
+        let mut topic = topic_with_channel(&disk);
         let mut bench = Self {
             topic,
             disk,

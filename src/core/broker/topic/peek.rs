@@ -266,7 +266,7 @@ mod tests {
     use grapevine_storage::MemoryDisk;
 
     use super::*;
-    use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, topic_named};
+    use crate::edge_tests::{MINUTE, NOW, Woken, later, publish, topic_with_channel};
     use crate::{Delivery, IdSource, PullLimits, Wakes};
 
     const BY: ConsumerId = ConsumerId(7);
@@ -279,9 +279,8 @@ mod tests {
 
     #[test]
     fn a_peek_shows_every_message_in_its_state_and_takes_none() {
-        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        let mut topic = topic_with_channel(&MemoryDisk::default());
         let ids = IdSource::new(1, 0);
-        channel(&mut topic, "c");
         let settings = crate::edge_tests::plain(BY, std::sync::Arc::new(Woken::default()), MINUTE);
         topic.subscribe("c", settings).expect("subscribes");
         topic.set_ready("c", BY, 2);

@@ -291,14 +291,13 @@ mod tests {
     use super::*;
     use crate::IdSource;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, publish, recover, seek, topic_named,
+        BY, MINUTE, NOW, consumer, drain, later, publish, recover, seek, topic_with_channel,
     };
 
     #[test]
     fn a_delayed_job_that_is_finished_after_a_seek_stays_finished_over_a_restart() {
         let disk = MemoryDisk::default();
-        let mut topic = topic_named("t", &disk, 100);
-        channel(&mut topic, "c");
+        let mut topic = topic_with_channel(&disk);
         consumer(&mut topic, "c", BY, 1);
         let ids = IdSource::new(1, 0);
         let now = later(NOW, MINUTE);
@@ -322,8 +321,7 @@ mod tests {
 
     #[test]
     fn a_deferred_publish_between_the_channel_and_the_target_keeps_its_delay() {
-        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-        channel(&mut topic, "c");
+        let mut topic = topic_with_channel(&MemoryDisk::default());
         consumer(&mut topic, "c", BY, 10);
         let now = later(NOW, MINUTE);
         let wakes = &mut Wakes::default();

@@ -334,7 +334,7 @@ mod tests {
 
     use super::*;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, publish, recover, topic_named,
+        BY, MINUTE, NOW, consumer, drain, later, publish, recover, topic_with_channel,
     };
     use crate::{IdSource, PullLimits};
 
@@ -359,9 +359,8 @@ mod tests {
 
     /// The customers `a` and `b` have jobs in each state.
     fn in_each_state(disk: &MemoryDisk) -> Topic<MemoryDisk> {
-        let mut topic = topic_named("t", disk, 100);
+        let mut topic = topic_with_channel(disk);
         let ids = IdSource::new(1, 0);
-        channel(&mut topic, "c");
         consumer(&mut topic, "c", BY, 100);
         let bodies = ["a failed", "b failed", "a ready", "b ready", "a runs", "b new", "a new"];
         publish(&mut topic, &ids, &bodies, 0);
