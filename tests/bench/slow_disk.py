@@ -121,3 +121,5 @@ def slow_disk(settings: Settings) -> None:
             print_row(f"{work.label}: acknowledged", *(jobs.percentiles(it, "acknowledged") for it in results))
             print_row("... at the worker", *(jobs.percentiles(it, "delivered") for it in results))
             print_row("... device writes for each publish", *(number(it["device_writes"]) for it in results))
+            first_second = (jobs.percentiles(it, "first_acknowledged") for it in results)
+            print_row("... acknowledged in the first second", *first_second)

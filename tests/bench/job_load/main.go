@@ -20,9 +20,7 @@ import (
 const (
 	bodyBytes   = 1024
 	inFlightMax = 200
-	// The messages of the first second make the topics' first files, and do not count.
-	warmUp  = time.Second
-	waitMax = time.Minute
+	waitMax     = time.Minute
 )
 
 // A cluster of three nodes, which are known by their index.
@@ -63,7 +61,7 @@ func newArrivals(count int) *arrivals {
 }
 
 func (a *arrivals) note(body []byte) {
-	now, index := time.Now(), binary.BigEndian.Uint64(body)
+	now, index := time.Now(), binary.BigEndian.Uint64(body[1:])
 	a.mutex.Lock()
 	defer a.mutex.Unlock()
 	if !a.times[index].IsZero() {
@@ -84,9 +82,11 @@ func (a *arrivals) wait(what string) []time.Time {
 	return a.times
 }
 
-func message(index int) []byte {
+// A body begins with the number of its round, and its index in that round.
+func message(round int, index int) []byte {
 	body := make([]byte, bodyBytes)
-	binary.BigEndian.PutUint64(body, uint64(index))
+	body[0] = byte(round)
+	binary.BigEndian.PutUint64(body[1:], uint64(index))
 	return body
 }
 
@@ -107,42 +107,50 @@ func (d device) writes() int {
 	return must(strconv.Atoi(counters[writesField]))
 }
 
+// Messages that are published without a break, and whose results begin with the same prefix.
+type round struct {
+	prefix       string
+	count        int
+	acknowledged *arrivals
+	delivered    *arrivals
+}
+
+func newRound(prefix string, count int) round {
+	return round{prefix, count, newArrivals(count), newArrivals(count)}
+}
+
 // Latency counts from the time at which a message was due, so that a stalled publisher hides nothing.
 func atFixedRate(cluster system, topics []string, rate int, duration time.Duration, disk device) map[string]float64 {
 	interval := time.Second / time.Duration(rate)
-	count := int((warmUp + duration) / interval)
-	warmUpCount := int(warmUp / interval)
-	acknowledged, delivered := newArrivals(count), newArrivals(count)
+	// The first second makes the topics' first files. The steady state begins when each topic has had its answer.
+	rounds := []round{newRound("first_", max(rate, len(topics))), newRound("", int(duration/interval))}
 	leader := cluster.leader(topics[0])
 	for _, topic := range topics {
-		check(cluster.consume((leader+1)%3, topic, delivered.note))
+		check(cluster.consume((leader+1)%3, topic, func(body []byte) { rounds[body[0]].delivered.note(body) }))
 	}
-	publish := cluster.publisher(leader, acknowledged.note)
-	start := time.Now()
-	due := func(index int) time.Time { return start.Add(time.Duration(index) * interval) }
-	writesBefore := 0
-	for index := range count {
-		if index == warmUpCount {
-			writesBefore = disk.writes()
-		}
-		sleepUntil(due(index))
-		publish(topics[index%len(topics)], message(index))
-	}
+	publish := cluster.publisher(leader, func(body []byte) { rounds[body[0]].acknowledged.note(body) })
 
 	results := map[string]float64{}
-	for name, events := range map[string]*arrivals{"acknowledged": acknowledged, "delivered": delivered} {
-		var waits []time.Duration
-		for index, at := range events.wait(name) {
-			if index >= warmUpCount {
+	for number, round := range rounds {
+		writesBefore := disk.writes()
+		start := time.Now()
+		due := func(index int) time.Time { return start.Add(time.Duration(index) * interval) }
+		for index := range round.count {
+			sleepUntil(due(index))
+			publish(topics[index%len(topics)], message(number, index))
+		}
+		for name, events := range map[string]*arrivals{"acknowledged": round.acknowledged, "delivered": round.delivered} {
+			var waits []time.Duration
+			for index, at := range events.wait(name) {
 				waits = append(waits, at.Sub(due(index)))
 			}
+			slices.Sort(waits)
+			results[round.prefix+name+"_p50"] = milliseconds(waits[len(waits)/2])
+			results[round.prefix+name+"_p99"] = milliseconds(waits[len(waits)*99/100])
 		}
-		slices.Sort(waits)
-		results[name+"_p50"] = milliseconds(waits[len(waits)/2])
-		results[name+"_p99"] = milliseconds(waits[len(waits)*99/100])
-	}
-	if disk != "" {
-		results["device_writes"] = float64(disk.writes()-writesBefore) / float64(count-warmUpCount)
+		if disk != "" {
+			results[round.prefix+"device_writes"] = float64(disk.writes()-writesBefore) / float64(round.count)
+		}
 	}
 	return results
 }
@@ -162,7 +170,7 @@ func afterCrash(cluster system, topic string, processes []string) map[string]flo
 	victim := cluster.deliverer(topic)
 	publish := cluster.publisher(cluster.leader(topic), acknowledged.note)
 	for index := range backlog {
-		publish(topic, message(index))
+		publish(topic, message(0, index))
 	}
 	acknowledged.wait("acknowledged")
 
