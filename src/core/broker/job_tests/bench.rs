@@ -38,7 +38,7 @@ pub(super) struct Bench {
 impl Bench {
     pub(super) fn new(rules: Rules) -> Self {
         let disk = MemoryDisk::default();
-        let mut topic = topic_with_channel(&disk);
+        let topic = topic_with_channel(&disk);
         let mut bench = Self {
             topic,
             disk,
