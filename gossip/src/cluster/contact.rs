@@ -96,8 +96,8 @@ impl Cluster {
     /// The node at which a library should subscribe to a topic that no node has. Its subscription
     /// creates topic and channel, so that the channel gets the first message of any node.
     ///
-    /// It is `None` while this node fetches the cluster's topics, and for a deleted one. The caller must
-    /// also ask the cluster's settings about deletions.
+    /// It is `None` while this node fetches the cluster's topics, and for a deleted one. The caller
+    /// must also ask the cluster's settings about deletions.
     pub fn node_for_unknown_topic(
         &mut self,
         now: Moment,
