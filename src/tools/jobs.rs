@@ -86,7 +86,7 @@ impl Command {
     async fn run(&self, query: &str) -> Result<(), String> {
         let progress = Arc::default();
         let request = self.request(query).await?;
-        // Jobs may begin to run during a count, so there is none that nobody would read.
+        // Jobs may begin to run during a count. With `-yes`, only ids need to be checked first.
         let is_confirmed = self.flags.yes && !self.flags.dry_run && self.ids.is_empty();
         let mut result = match is_confirmed {
             true => with_progress(&progress, request.make(&progress)).await,

@@ -61,7 +61,7 @@ impl Replicator {
         !self.streams.contains_key(&node) && (self.was_given_up(node) || is_long_absent())
     }
 
-    /// The same for a node that opens a stream. One that this process has never seen may be new.
+    /// Whether the table shows `node` as forgotten. A node that it lacks may simply be new.
     pub(super) fn was_given_up(&self, node: NodeId) -> bool {
         self.has_outlasted_limit(node) || self.nodes.status(node) == NodeStatus::Forgotten
     }
