@@ -34,7 +34,6 @@ impl Channel {
             self.put_behind_replay(|it| it.log_id == log_id && it.position >= from, now, wakes);
         }
         self.note_copies();
-        self.last_merged = None;
         self.wake_for(self.waiting(), wakes);
     }
 
@@ -57,6 +56,8 @@ impl Channel {
 
     /// Notes which pending messages may have a second record.
     pub(super) fn note_copies(&mut self) {
+        // The record that was read last may come again, and is no copy of itself.
+        self.last_merged = None;
         let pending = self.pending.iter().map(|(_, pending)| pending);
         let has_replay = self.cursors.has_replay();
         let copied = pending.filter(|it| it.log_id.is_compacted() || has_replay && it.has_run());

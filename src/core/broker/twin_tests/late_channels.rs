@@ -87,12 +87,12 @@ fn the_hold_keeps_a_finished_chapter_until_it_ends() {
 }
 
 /// A primary that holds a finished chapter, whose messages a late channel has just been given.
-fn catching_up_in_a_finished_chapter() -> (Node, ChapterName, Now) {
+fn catching_up_in_a_finished_chapter(messages: usize) -> (Node, ChapterName, Now) {
     let mut node = Node::new(true, &Arc::default());
     let review = HoldReview { silence: Some(MINUTE), held_bytes: 0, free_bytes: u64::MAX };
     node.lock().settings().hold.review(NOW.mono, review);
     channel(&mut node.lock(), "old");
-    for _ in 0..10 {
+    for _ in 0..messages {
         publish(&mut node, "missed", NOW);
     }
     take(&node, "old", NOW);
@@ -107,7 +107,7 @@ fn catching_up_in_a_finished_chapter() -> (Node, ChapterName, Now) {
 
 #[test]
 fn a_catch_up_goes_on_if_the_other_nodes_forget_its_chapter_before_they_hear_of_it() {
-    let (node, name, _) = catching_up_in_a_finished_chapter();
+    let (node, name, _) = catching_up_in_a_finished_chapter(10);
     node.lock().forget_chapter(name, &mut Wakes::default());
 
     let known = node.lock().state_of_forgotten(name).unwrap();
@@ -117,13 +117,25 @@ fn a_catch_up_goes_on_if_the_other_nodes_forget_its_chapter_before_they_hear_of_
 
 #[test]
 fn a_primary_that_loses_its_chapter_keeps_the_files_of_a_catch_up() {
-    let (mut node, name, now) = catching_up_in_a_finished_chapter();
+    let (mut node, name, now) = catching_up_in_a_finished_chapter(10);
     node.report_updates();
     node.lock().demote_chapter(name);
     node.round(true, now);
     node.topic.close_chapter(name, true, &mut Wakes::default(), &Owner).unwrap();
 
     assert_eq!(take(&node.successor(now), "late", now), ["missed"; 10]);
+}
+
+#[test]
+fn a_catch_up_that_loses_its_chapter_and_gets_it_back_takes_no_message_for_its_own_copy() {
+    let (mut node, name, now) = catching_up_in_a_finished_chapter(1);
+    node.report_updates();
+    assert_eq!(take(&node, "late", now), ["missed"]);
+    let chapter = node.replication.as_ref().unwrap().chapters[&name].clone();
+    node.topic.close_chapter(name, true, &mut Wakes::default(), &Owner).unwrap();
+
+    node.add(name, &chapter.disk, chapter.known, now);
+    assert_eq!(drain(&mut node.lock(), "late", now), ["missed"]);
 }
 
 #[test]
