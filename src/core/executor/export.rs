@@ -11,7 +11,7 @@
 //! 5. A checkpoint without the mark and the originals. Only then are their files removed.
 //!
 //! The messages are copied, and their files are not linked. A copy begins at record 0 and has only
-//! what is needed, so it is an ordinary chapter: no format changes, and older builds can take it.
+//! what is needed, so it is an ordinary chapter.
 
 use std::io;
 use std::sync::Arc;

@@ -494,12 +494,7 @@ impl Replicator {
         if replica.state().lacks_channels() {
             channels.insert(Reader::Assumed, Ranges::all());
         }
-        self.apply_updates(
-            now,
-            chapter,
-            &ChapterState { channels, ..ChapterState::default() },
-            None,
-        );
+        self.apply_finished(now, chapter, channels);
     }
 
     fn deleted(&mut self, now: Moment, topic: &TopicName) {
@@ -522,22 +517,13 @@ impl Replicator {
             replica.set_delivering(false);
         }
         if (chapter.writer, chapter.epoch) == (self.me, self.epoch) {
-            self.apply_updates(
-                now,
-                chapter,
-                &ChapterState { is_deleted: true, ..ChapterState::default() },
-                None,
-            );
+            let deleted = ChapterState { is_deleted: true, ..ChapterState::default() };
+            self.apply_updates(now, chapter, &deleted, None);
         } else {
             let backlog = replica.state().channels.is_empty().then_some(Reader::Backlog);
             let names = replica.state().channels.keys().cloned().chain(backlog);
             let channels = names.map(|name| (name, Ranges::below(replica.end().seq))).collect();
-            self.apply_updates(
-                now,
-                chapter,
-                &ChapterState { channels, ..ChapterState::default() },
-                None,
-            );
+            self.apply_finished(now, chapter, channels);
         }
         self.reconcile(now, chapter);
     }
@@ -565,6 +551,12 @@ impl Replicator {
     /// Whether the caller has got all outputs, also those of blocked topics.
     pub fn has_no_outputs(&self) -> bool {
         !self.has_work() && self.outputs.blocked_topics() == 0
+    }
+
+    /// Joins readers of this node into a chapter's state, each with what it has finished.
+    fn apply_finished(&mut self, now: Moment, chapter: &Chapter, channels: Finished) {
+        let updates = ChapterState { channels, ..ChapterState::default() };
+        self.apply_updates(now, chapter, &updates, None);
     }
 
     /// Joins `updates` into a chapter's state. Changes are sent to other nodes later.

@@ -131,7 +131,7 @@ impl Replicator {
         replica.state_file_mut().set_on_disk(false);
         let listing = (Reader::of(channel), Ranges::below(first));
         let channels = [listing, Reader::beginning(channel, first)].into();
-        self.apply_updates(now, of, &ChapterState { channels, ..ChapterState::default() }, None);
+        self.apply_finished(now, of, channels);
         true
     }
 

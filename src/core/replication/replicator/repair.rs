@@ -33,12 +33,7 @@ impl Replicator {
             updates.channels.keys().filter(|name| !replica.state().channels.contains_key(*name));
         let real = unlisted.filter(|reader| reader.channel().is_some());
         let channels = real.map(|name| (name.clone(), done.clone())).collect();
-        self.apply_updates(
-            now,
-            chapter,
-            &ChapterState { channels, ..ChapterState::default() },
-            None,
-        );
+        self.apply_finished(now, chapter, channels);
     }
 
     /// How long good messages wait for a node that may have the damaged ones before them.

@@ -16,7 +16,7 @@ use super::capacities::{As, stored_bytes};
 use super::receive::Status;
 use super::replica::{FinishedMark, Replica};
 use crate::capacity::Space;
-use crate::chapter::{Chapter, ChapterState};
+use crate::chapter::Chapter;
 use crate::events::Leaving;
 
 impl Replicator {
@@ -78,9 +78,7 @@ impl Replicator {
         let is_freed = replica.state_file().freed() >= end;
         if is_finished_at_primary && is_freed && replica.is_only_retained() {
             let expired = Ranges::from_iter([(status.end.seq.min(end), end)]);
-            let channels = [(Reader::Retention, expired)].into();
-            let updates = ChapterState { channels, ..ChapterState::default() };
-            self.apply_updates(now, chapter, &updates, None);
+            self.apply_finished(now, chapter, [(Reader::Retention, expired)].into());
         }
     }
 
