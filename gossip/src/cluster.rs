@@ -94,6 +94,7 @@ use sync_schedule::SyncSchedule;
 
 pub(crate) use periodic::STALL;
 
+pub use self::contact::ALONE_AFTER;
 pub use self::envelopes::PeerStreamKeys;
 pub use self::seeds::{SeedFailure, SeedTrouble};
 pub use self::troubles::PathTrouble;

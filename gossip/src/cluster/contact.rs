@@ -20,9 +20,9 @@ const MIXED_LOOKUPS_FOR: Duration = Duration::from_secs(30);
 /// the hold lingers for the rest of that time.
 const NEW_GROUP_FOR: Duration = Duration::from_secs(12);
 
-/// How long after its start a node without members stops waiting for their topics. A real node
-/// holds its first lookups and publishes for this long.
-const ALONE_AFTER: Duration = Duration::from_secs(1);
+/// How long after its start a node without members stops waiting for them. Its lookups and
+/// publishes must not be held for all of `-init-grace` because its seeds are down.
+pub const ALONE_AFTER: Duration = Duration::from_secs(1);
 
 /// How many members a new machine asks whether a seed's name is new. Datagrams may be lost.
 const NEW_NAME_REQUESTS: u8 = 8;

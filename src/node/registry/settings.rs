@@ -9,6 +9,7 @@ use grapevine_admin::history::{Event, EventKind};
 use grapevine_broker::{Pointer, Policies};
 use grapevine_config::{ReplicasRule, parse_policies};
 use grapevine_executor::{Executor, Host as _};
+use grapevine_gossip::cluster::ALONE_AFTER;
 use grapevine_net::task;
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{ChannelName, TopicName};
@@ -26,10 +27,6 @@ const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The most pointers `id` that a node remembers.
 const ID_POINTERS_MAX: usize = 32;
-
-/// How long after a start publishes wait for any other node to answer. The topics that a node has
-/// must not be unavailable for all of `-init-grace` because its seeds are down.
-const FIRST_SYNC_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The policies in force, and the signals between the registry and the task that exchanges
 /// settings.
@@ -199,7 +196,7 @@ impl Registry {
             return;
         }
         let wait = async || {
-            if timeout(FIRST_SYNC_TIME_MAX, self.cluster.handle().first_sync()).await.is_ok() {
+            if timeout(ALONE_AFTER, self.cluster.handle().first_sync()).await.is_ok() {
                 self.wait_for_first_exchange().await;
             }
         };
