@@ -72,6 +72,8 @@ const THREADS_MAX: usize = 10_000;
 thread_local! {
     /// Whether this thread has a slot. Waits within that one need no other.
     static IS_IN_SLOT: Cell<bool> = const { Cell::new(false) };
+    /// How often this thread has run out of tasks.
+    static SLEEPS: Cell<u64> = const { Cell::new(0) };
 }
 
 static WATCH: OnceLock<Watch> = OnceLock::new();
@@ -124,6 +126,7 @@ pub fn runtime() -> io::Result<Runtime> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(cores + 1)
         .max_blocking_threads(THREADS_MAX)
+        .on_thread_park(|| SLEEPS.set(SLEEPS.get() + 1))
         .enable_all()
         .build()?;
     let handle = runtime.handle().clone();
@@ -145,6 +148,12 @@ pub fn runtime() -> io::Result<Runtime> {
 /// Whether appends, reads or the locks of topics have lately waited for the disk.
 pub(super) fn is_slow() -> bool {
     IS_SLOW.load(Relaxed)
+}
+
+/// How often this worker has run out of tasks. Two tasks that get the same number were probably
+/// ready at the same time.
+pub(super) fn sleeps() -> u64 {
+    SLEEPS.get()
 }
 
 /// Returns when the disk is slow, after two ticks at the earliest.

@@ -3,6 +3,7 @@
 //! ```text
 //! topic is free    the publisher's own task appends, and nothing is queued
 //! topic is busy    queue the batch --> committer: one lock, one write --> each gets its result
+//! many are ready   the same, and the committer first lets the other ready tasks queue theirs
 //! ```
 //! So publishers wait as tasks, and only the one in the system call has a thread. The committer
 //! ends when the queue is empty: an idle topic has no task.
@@ -28,6 +29,10 @@ use crate::stalls;
 /// Most bytes of batches that are merged. Beyond that, copying costs more than another write.
 const MERGED_BYTES_MAX: usize = 64 * 1024;
 
+/// Largest batch that waits for the batches of other ready publishers. For a larger one, its share
+/// of a write saves less than the copy costs.
+const GATHERED_BYTES_MAX: usize = 4 * 1024;
+
 /// The batches that wait for a topic: one of each connection, and those of HTTP publishers that
 /// have hung up meanwhile.
 #[derive(Default)]
@@ -38,6 +43,28 @@ struct State {
     /// Whether a publisher or the committer is storing. It checks `waiting` when it is done.
     has_writer: bool,
     waiting: Vec<Queued>,
+    /// The last publisher that has found the topic free.
+    last: Option<Turn>,
+}
+
+/// One turn of a publisher's task.
+#[derive(Clone, Copy)]
+struct Turn {
+    task: Option<tokio::task::Id>,
+    /// The [sleeps](stalls::sleeps) of its worker.
+    sleeps: u64,
+}
+
+impl Turn {
+    fn current() -> Self {
+        Self { task: tokio::task::try_id(), sleeps: stalls::sleeps() }
+    }
+
+    /// Whether both publishers were ready at once. One worker then runs them one after the other,
+    /// so neither finds the topic busy.
+    fn was_ready_with(self, earlier: Self) -> bool {
+        self.sleeps == earlier.sleeps && self.task != earlier.task
+    }
 }
 
 struct Queued {
@@ -97,7 +124,9 @@ impl PublishQueue {
         let _waiting = stalls::DiskWait::begin();
         // On a slow disk the publisher's task must stay free to send heartbeats.
         let is_writer = !stalls::is_slow() && self.begin_writing();
-        if is_writer && may_write_now(topic) {
+        let is_free = is_writer && may_write_now(topic);
+        let gathers = is_free && self.gains_by_waiting(topic, batch);
+        if is_free && !gathers {
             let _guard = PanicGuard(self);
             let result = Publisher::new(topic).publish(source, batch, topic.now());
             if !self.end_writing() {
@@ -107,11 +136,26 @@ impl PublishQueue {
         }
         let (reply, replied) = oneshot::channel();
         if self.push(Queued { source, batch: std::mem::take(batch), reply }) || is_writer {
-            task::spawn(run_committer(Arc::clone(topic)));
+            let topic = Arc::clone(topic);
+            task::spawn(async move {
+                if gathers {
+                    let_ready_tasks_run().await;
+                }
+                run_committer(topic).await;
+            });
         }
         let reply = replied.await.map_err(|_| PublishError::Exiting)?;
         *batch = reply.batch;
         reply.result
+    }
+
+    /// Whether a batch is likely to share its write, if the other ready tasks run first.
+    fn gains_by_waiting(&self, topic: &Topic, batch: &Batch) -> bool {
+        let turn = Turn::current();
+        let last = self.0.lock().last.replace(turn);
+        last.is_some_and(|last| turn.was_ready_with(last))
+            && batch.bytes() <= GATHERED_BYTES_MAX
+            && topic.core.lock().may_merge_batches()
     }
 
     /// Makes the caller the writer, unless there is one.
