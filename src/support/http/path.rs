@@ -15,7 +15,8 @@ pub(crate) struct Pattern(pub(crate) &'static str);
 impl Pattern {
     /// Whether `path` matches exactly.
     pub(crate) fn matches(&self, path: &str) -> bool {
-        self.zip(path, |want, have| want == have).is_some()
+        // Each request passes many patterns, and few of them have a name.
+        self.0 == path || self.0.contains('{') && self.zip(path, str::eq).is_some()
     }
 
     /// Corrects `path` if only letter case or a slash at the end is wrong.
