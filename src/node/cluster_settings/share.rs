@@ -42,6 +42,10 @@ use crate::registry::Registry;
 /// Number of members that are told of a change at once.
 pub(super) const NOTIFIED_MAX: usize = 8;
 
+/// Shortest time between two such calls. A script with many requests would otherwise make each node
+/// call the others after every one.
+const NOTIFICATION_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Most members that are told of a request before it is answered. They tell the others.
 const AWAITED_MAX: usize = 32;
 
@@ -136,6 +140,9 @@ async fn exchange_regularly(registry: &Arc<Registry>) {
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut searches = tokio::time::interval(ARRIVALS_INTERVAL);
     searches.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut notifications = tokio::time::interval(NOTIFICATION_INTERVAL);
+    notifications.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut has_news = false;
     let mut arrivals = Arrivals::default();
     let mut has_settings = registry.read_settings(|settings| !settings.is_empty());
     loop {
@@ -152,6 +159,12 @@ async fn exchange_regularly(registry: &Arc<Registry>) {
                 }
                 forget_deleted_names(registry);
                 registry.with_settings(|executor| executor.save_cluster_settings()).await;
+                has_news = true;
+                continue;
+            }
+            _ = notifications.tick(), if has_news => {
+                has_news = false;
+                notifications.reset();
                 some_members(registry, NOTIFIED_MAX)
             }
             _ = searches.tick(), if has_settings => {
