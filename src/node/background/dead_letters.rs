@@ -14,7 +14,7 @@ use grapevine_protocol::{ChannelName, MessageId};
 use grapevine_storage::{Batch, StoredMessage};
 use tracing::{error, info};
 
-pub(crate) use self::mover::Mover;
+pub(crate) use self::mover::{Mover, NotStored};
 use crate::registry::Registry;
 use crate::topic::{StoreError, Topic};
 

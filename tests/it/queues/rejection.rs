@@ -187,6 +187,21 @@ fn a_message_that_cannot_be_a_dead_letter_is_refused_and_kept() {
 }
 
 #[test]
+fn each_receipt_of_one_rejection_gets_its_own_answer() {
+    let node = Nsqd::start(&[]);
+    let limit = b"[[policy]]\ntopic = 't.c.dead'\nmax_messages = 2";
+    assert_eq!(request(&node.http(), "PUT", "/config/policy", &[], limit).unwrap().status, 200);
+    node.post_ok("/mpub?topic=t", b"a\nb\nc");
+    let [a, b, c] = [(); 3].map(|()| take(&node).receipt);
+
+    let answer = node.post("/message/reject", format!("{a} {a} {b} {c}").as_bytes()).json();
+    let refused = answer["refused"].as_array().unwrap().iter();
+    let refused = refused.map(|it| [&it["receipt"], &it["message"]].map(|it| it.as_str().unwrap()));
+    assert_eq!(Vec::from_iter(refused), [[&*a, "NOT_IN_FLIGHT"], [&*c, "DEAD_LETTERS_FULL"]]);
+    assert_eq!((answer["done"].as_u64(), letters(&node).len()), (Some(2), 2));
+}
+
+#[test]
 fn a_worker_rejects_with_its_own_secret_and_only_in_its_channel() {
     let client = |name| {
         format!(

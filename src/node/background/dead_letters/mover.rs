@@ -1,4 +1,4 @@
-//! Moves one dead letter for a caller that waits for the result.
+//! Moves dead letters of one channel for a caller that waits for the result.
 
 use std::io;
 use std::sync::Arc;
@@ -14,68 +14,73 @@ use crate::topic::Topic;
 
 /// A task that has the lock of a topic's dead letters.
 ///
-/// The lock comes before the message is set aside. Otherwise another task might store the letter,
+/// The lock comes before the messages are set aside. Otherwise another task might store a letter,
 /// and the caller could not tell that from a message that was handed over to another node. The task
-/// outlives a caller that hangs up, which would leave the letter in two places.
+/// outlives a caller that hangs up, which would leave the letters in two places.
 pub(crate) struct Mover {
-    is_set_aside: oneshot::Sender<()>,
-    result: oneshot::Receiver<Result<(), MoveError>>,
+    set_aside: oneshot::Sender<Vec<u64>>,
+    result: oneshot::Receiver<Result<(), NotStored>>,
+}
+
+/// The letters that a [`Mover`] has not stored. It has stored the others.
+pub(crate) struct NotStored {
+    pub(crate) ids: Vec<u64>,
+    pub(crate) error: MoveError,
 }
 
 impl Mover {
-    /// Returns when the message with this id may be set aside.
+    /// Returns when messages of the channel may be set aside.
     pub(crate) async fn start(
         registry: &Arc<Registry>,
         topic: &Arc<Topic>,
         channel: ChannelName,
-        id: u64,
     ) -> Self {
         let (has_lock, locked) = oneshot::channel();
-        let (is_set_aside, set_aside) = oneshot::channel();
+        let (set_aside, ids) = oneshot::channel::<Vec<u64>>();
         let (has_result, result) = oneshot::channel();
         let registry = Arc::clone(registry);
         let topic = Arc::clone(topic);
         task::spawn(async move {
             let one_at_a_time = topic.dead_letters().lock().await;
             let _ = has_lock.send(());
-            if set_aside.await.is_err() {
-                return;
-            }
-            let mut result = move_up_to(&registry, &topic, &channel, id).await;
+            let Ok(ids) = ids.await else { return };
+            let mut left = ids.clone();
+            let mut moved = move_all(&registry, &topic, &channel, &mut left).await;
             drop(one_at_a_time);
-            if result.is_ok() {
-                result = topic.dead_letters().save_finished().await.map_err(MoveError::from);
+            if left.len() < ids.len()
+                && let Err(error) = topic.dead_letters().save_finished().await
+            {
+                (moved, left) = (Err(error.into()), ids);
             }
             // The regular rounds report a dead-letter topic that refuses letters.
-            if let Err(MoveError::Other(error)) = &result {
+            if let Err(MoveError::Other(error)) = &moved {
                 error!(topic = %topic.name(), %channel, %error, "cannot store dead letters");
             }
-            let _ = has_result.send(result);
+            let _ = has_result.send(moved.map_err(|error| NotStored { ids: left, error }));
         });
         let _ = locked.await;
-        Self { is_set_aside, result }
+        Self { set_aside, result }
     }
 
-    /// Returns when the letter is stored, and its channel has saved that.
-    pub(crate) async fn store(self) -> Result<(), MoveError> {
-        let _ = self.is_set_aside.send(());
-        self.result.await.map_err(io::Error::other)?
+    /// Returns when the letters with these ids are stored, and their channel has saved that.
+    pub(crate) async fn store(self, ids: Vec<u64>) -> Result<(), NotStored> {
+        let _ = self.set_aside.send(ids.clone());
+        let result = self.result.await;
+        result.map_err(|error| NotStored { ids, error: io::Error::other(error).into() })?
     }
 }
 
-/// Moves letters until the one with this id is among them.
-async fn move_up_to(
+/// Moves letters until those with these `ids` were among them, and takes each out of `ids`.
+async fn move_all(
     registry: &Arc<Registry>,
     topic: &Arc<Topic>,
     channel: &ChannelName,
-    id: u64,
+    ids: &mut Vec<u64>,
 ) -> Result<(), MoveError> {
-    loop {
+    while !ids.is_empty() {
         let Moved { stored, mut errors } = move_batch(registry, topic).await?;
-        if stored.contains(&(channel.clone(), id)) {
-            return Ok(());
-        }
-        if let Some(error) = errors.remove(channel) {
+        ids.retain(|id| !stored.iter().any(|(of, it)| it == id && of == channel));
+        if let Some(error) = errors.remove(channel).filter(|_| !ids.is_empty()) {
             return Err(error);
         }
         if stored.is_empty() {
@@ -83,4 +88,5 @@ async fn move_up_to(
             return Err(io::Error::other(why).into());
         }
     }
+    Ok(())
 }

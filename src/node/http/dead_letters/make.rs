@@ -8,7 +8,7 @@ use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_protocol::{ChannelName, TopicName};
 
 use super::blocking;
-use crate::background::dead_letters::{MoveError, Mover};
+use crate::background::dead_letters::{MoveError, Mover, NotStored};
 use crate::http::peek::message_id;
 use crate::http::topics::TOPIC_NOT_FOUND;
 use crate::lookup::api::topic_and_channel;
@@ -31,6 +31,30 @@ pub(in crate::http) fn detail_of(query: &Query) -> Result<&str, ApiError> {
     Ok(&text[..text.floor_char_boundary(DETAIL_BYTES_MAX)])
 }
 
+/// The answer for letters that are not stored.
+pub(in crate::http) const fn refusal_of(not_stored: &NotStored) -> ApiError {
+    match not_stored.error {
+        MoveError::Store(StoreError::Publish(PublishError::Full(_)) | StoreError::DiskLimit) => {
+            FULL
+        }
+        _ => NOT_STORED,
+    }
+}
+
+/// Refuses a channel that cannot have dead letters.
+pub(in crate::http) fn check_channel(
+    topic: &TopicName,
+    channel: &ChannelName,
+) -> Result<(), ApiError> {
+    if channel.is_ephemeral() {
+        return Err(IS_EPHEMERAL);
+    }
+    if topic.ends_with(DEAD_SUFFIX) {
+        return Err(IS_DEAD_LETTER);
+    }
+    Ok(())
+}
+
 /// A message of a channel that can have dead letters.
 #[derive(Clone)]
 pub(in crate::http) struct NewLetter {
@@ -45,12 +69,7 @@ impl NewLetter {
         channel: ChannelName,
         id: u64,
     ) -> Result<Self, ApiError> {
-        if channel.is_ephemeral() {
-            return Err(IS_EPHEMERAL);
-        }
-        if topic.ends_with(DEAD_SUFFIX) {
-            return Err(IS_DEAD_LETTER);
-        }
+        check_channel(&topic, &channel)?;
         Ok(Self { topic, channel, id })
     }
 
@@ -85,14 +104,9 @@ impl NewLetter {
         topic: &Arc<Topic>,
         set_aside: impl Future<Output = Result<(), ApiError>>,
     ) -> Result<(), ApiError> {
-        let mover = Mover::start(&node.registry, topic, self.channel.clone(), self.id).await;
+        let mover = Mover::start(&node.registry, topic, self.channel.clone()).await;
         set_aside.await?;
-        mover.store().await.map_err(|error| match error {
-            MoveError::Store(
-                StoreError::Publish(PublishError::Full(_)) | StoreError::DiskLimit,
-            ) => FULL,
-            _ => NOT_STORED,
-        })
+        mover.store(vec![self.id]).await.map_err(|it| refusal_of(&it))
     }
 
     /// Looks for the message in the whole channel.

@@ -19,9 +19,10 @@ use super::{
     leased, reject, time,
 };
 use crate::Node;
+use crate::background::dead_letters::Mover;
 use crate::gateway::http_consumer::{AnswerError, Verdict};
 use crate::gateway::receipt::Receipt;
-use crate::http::dead_letters::make::{NewLetter, detail_of};
+use crate::http::dead_letters::make::{check_channel, detail_of, refusal_of};
 use crate::http::delay::delay_of;
 use crate::http::publish::{self, BODY_TOO_BIG};
 
@@ -48,44 +49,65 @@ fn verdict<'a>(node: &Node, path: &str, query: &'a Query) -> Result<Verdict<'a>,
     Ok(verdict)
 }
 
-/// Answers a delivery of this node.
-async fn answer_here(node: &Node, receipt: &Receipt, verdict: Verdict<'_>) -> Result<(), ApiError> {
-    let http_consumer = node
-        .gateway
-        .http_consumers()
-        .find(&receipt.topic, &receipt.channel)
-        .ok_or(NOT_IN_FLIGHT)?;
-    let answering = async {
-        http_consumer.answer(receipt, verdict).await.map_err(|error| match error {
+/// Answers deliveries that one node has made from one channel, if that is this node. Their dead
+/// letters are stored together, because each store waits for the disk.
+///
+/// # Errors
+///
+/// The error of them all. Otherwise each has a result.
+async fn answer_here(
+    node: &Node,
+    receipts: &[(&str, Receipt)],
+    verdict: Verdict<'_>,
+) -> Result<Vec<Result<(), ApiError>>, ApiError> {
+    let (_, Receipt { node: from, topic, channel, .. }) = &receipts[0];
+    let (own, _) = node.registry.replication().identity();
+    let http_consumer = node.gateway.http_consumers().find(topic, channel);
+    let http_consumer = http_consumer.filter(|_| *from == own).ok_or(NOT_IN_FLIGHT)?;
+    let mut mover = None;
+    if matches!(verdict, Verdict::Reject(_)) {
+        check_channel(topic, channel)?;
+        mover = Some(Mover::start(&node.registry, http_consumer.topic(), channel.clone()).await);
+    }
+
+    let mut results = Vec::new();
+    for (_, receipt) in receipts {
+        results.push(http_consumer.answer(receipt, verdict).await.map_err(|error| match error {
             AnswerError::NotInFlight => NOT_IN_FLIGHT,
             AnswerError::TimeoutTooLong => TIMEOUT_TOO_LONG,
-        })
-    };
-    if !matches!(verdict, Verdict::Reject(_)) {
-        return answering.await;
+        }));
     }
-    let letter = NewLetter::new(receipt.topic.clone(), receipt.channel.clone(), receipt.id)?;
-    letter.store(node, http_consumer.topic(), answering).await
+    let Some(mover) = mover else { return Ok(results) };
+
+    let ids = receipts.iter().map(|(_, receipt)| receipt.id);
+    let set_aside = Vec::from_iter(ids.zip(&mut results).filter(|(_, result)| result.is_ok()));
+    if let Err(not_stored) = mover.store(set_aside.iter().map(|(id, _)| *id).collect()).await {
+        for (_, result) in set_aside.into_iter().filter(|(id, _)| not_stored.ids.contains(id)) {
+            *result = Err(refusal_of(&not_stored));
+        }
+    }
+    Ok(results)
 }
 
-/// Answers a delivery of this node, or a lease. Returns `None` if the receipt must go to its node.
+/// Completes the result that this node has had for a receipt, which may be that of a lease. Returns
+/// `None` if the receipt must go to its node.
 async fn answer_if_known(
     node: &Arc<Node>,
     caller: &Caller,
-    receipt: &Receipt,
+    (receipt, here): (&Receipt, Result<(), ApiError>),
     verdict: Verdict<'_>,
 ) -> Option<Result<(), Failure>> {
-    let (own, _) = node.registry.replication().identity();
-    if receipt.node != own {
-        return leased::answer(node, caller, receipt, verdict).await;
-    }
-    let result = answer_here(node, receipt, verdict).await;
-    if result == Err(NOT_IN_FLIGHT)
+    if here == Err(NOT_IN_FLIGHT)
         && let Some(result) = leased::answer(node, caller, receipt, verdict).await
     {
         return Some(result);
     }
-    Some(result.map_err(|error| Failure::here(&node.options, error)))
+    let (own, _) = node.registry.replication().identity();
+    (receipt.node == own).then(|| here.map_err(|error| Failure::here(&node.options, error)))
+}
+
+fn is_from_same_channel(one: &Receipt, other: &Receipt) -> bool {
+    (one.node, &one.topic, &one.channel) == (other.node, &other.topic, &other.channel)
 }
 
 pub(super) async fn answer(
@@ -121,22 +143,25 @@ pub(super) async fn answer(
     }
     let failure = |error| Failure::here(&node.options, error);
     let mut answered = Answered::default();
-    let mut far = BTreeMap::<_, Vec<_>>::new();
+    let mut receipts = Vec::new();
     for text in texts {
         let receipt = Receipt::parse(text).ok_or(INVALID_RECEIPT);
-        let receipt = match receipt.and_then(|it| caller.check(&it.topic, &it.channel).map(|()| it))
-        {
-            Ok(receipt) => receipt,
-            Err(error) => {
-                answered.add(text, Err(failure(error)));
-                continue;
+        match receipt.and_then(|it| caller.check(&it.topic, &it.channel).map(|()| it)) {
+            Ok(receipt) => receipts.push((text, receipt)),
+            Err(error) => answered.add(text, Err(failure(error))),
+        }
+    }
+    let mut far = BTreeMap::<_, Vec<_>>::new();
+    for together in receipts.chunk_by(|(_, one), (_, other)| is_from_same_channel(one, other)) {
+        let results = answer_here(&node, together, verdict).await;
+        let results = results.unwrap_or_else(|error| vec![Err(error); together.len()]);
+        for ((text, receipt), here) in together.iter().zip(results) {
+            match answer_if_known(&node, &caller, (receipt, here), verdict).await {
+                Some(result) => answered.add(text, result),
+                // Another node has the address today. Passing the receipt on could go in circles.
+                None if has("scope") => answered.add(text, Err(failure(NODE_UNREACHABLE))),
+                None => far.entry(receipt.node).or_default().push((*text).to_owned()),
             }
-        };
-        match answer_if_known(&node, &caller, &receipt, verdict).await {
-            Some(result) => answered.add(text, result),
-            // Another node has the address today. Passing the receipt on could go in circles.
-            None if has("scope") => answered.add(text, Err(failure(NODE_UNREACHABLE))),
-            None => far.entry(receipt.node).or_default().push(text.to_owned()),
         }
     }
     let parameter = match verdict {
