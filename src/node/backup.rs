@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use grapevine_clock::unix_seconds;
-use grapevine_storage::{BackupError, DataPath, SmallFile};
+use grapevine_storage::{BackupError, DataPath, ForEachFolder, SmallFile};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -26,6 +26,8 @@ const LEFT_OUT: [&str; 3] =
 /// How long after a backup no replicated message is compacted. Compaction finishes a message in its
 /// old place. A slightly later backup of another node would say so, and might lack the new place.
 const COMPACTION_HOLD: Duration = Duration::from_secs(30);
+
+const IN_PARALLEL: ForEachFolder = |folders, work| in_parallel(folders, work);
 
 /// Describes a backup.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
@@ -57,7 +59,7 @@ pub(crate) fn make(registry: &Registry) -> Result<Manifest, BackupError> {
     let manifest = Manifest { time, contents: Contents::of(&copy)? };
     let inventory = Inventory::new(manifest, &copy)?;
     drop(copy);
-    backup.finish(&serde_json::to_vec(&inventory).map_err(io::Error::other)?)?;
+    backup.finish(&serde_json::to_vec(&inventory).map_err(io::Error::other)?, IN_PARALLEL)?;
     let path = registry.data_path().backup_dir();
     info!(path = %path.display(), "backup made, with {}", manifest.contents);
     Ok(manifest)
@@ -77,6 +79,11 @@ fn write_topics(registry: &Registry) -> io::Result<()> {
         }
     });
     failed.into_inner().map_or(Ok(()), Err)
+}
+
+/// Removes the backup. Returns whether there was one.
+pub(crate) fn remove(registry: &Registry) -> Result<bool, BackupError> {
+    registry.data_path().remove_backup(IN_PARALLEL)
 }
 
 /// The manifest of the last backup, if there is one.

@@ -16,8 +16,9 @@ use std::path::{Path, PathBuf};
 use parking_lot::MutexGuard;
 use rustix::fs::{FlockOperation, flock, statvfs};
 
+use crate::chapter_dir::CHAPTERS_DIR;
 use crate::checked_files;
-use crate::data_path::{DataPath, of_path, remove_dir};
+use crate::data_path::{DataPath, TOPICS_DIR, of_path, remove_dir};
 use crate::device::sync_all;
 use crate::files::{
     DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, names_in, read_file, remove_file,
@@ -39,6 +40,9 @@ const FREE_BYTES_MIN: u64 = 32 << 20;
 
 /// Levels of folders in a backup: itself, `chapters`, a topic, and a chapter.
 pub(crate) const LEVELS_MAX: usize = 4;
+
+/// Calls a function for each of some folders, in any order or side by side.
+pub type ForEachFolder = fn(&[PathBuf], &(dyn Fn(&PathBuf) + Sync));
 
 /// Why a backup was not made or removed.
 #[derive(Debug, thiserror::Error)]
@@ -93,13 +97,27 @@ impl DataPath {
     }
 
     /// Removes the backup. Returns whether there was one.
-    pub fn remove_backup(&self) -> Result<bool, BackupError> {
+    pub fn remove_backup(&self, for_each: ForEachFolder) -> Result<bool, BackupError> {
         let _turn = self.snapshots().take_turn().ok_or(BackupError::Busy)?;
         self.remove_unfinished_backups()?;
         let was_there = self.set_last_backup_aside()?;
         sync_dir(self.dir())?;
+        self.remove_old_topics(for_each);
         self.remove_unfinished_backups()?;
         Ok(was_there)
+    }
+
+    /// Removes most of the backup that is set aside. Each file may wait for the device, which
+    /// serves several in the time of one. Errors show when the rest is removed.
+    fn remove_old_topics(&self, for_each: ForEachFolder) {
+        let old = self.dir().join(OLD_DIR);
+        for dir in [TOPICS_DIR, CHAPTERS_DIR].map(|name| old.join(name)) {
+            // What a symbolic link leads to is not ours.
+            if !old.is_symlink() && !dir.is_symlink() {
+                let folders = names_in(&dir).into_iter().flatten().map(|name| dir.join(name));
+                for_each(&Vec::from_iter(folders), &|folder| drop(remove_dir(folder)));
+            }
+        }
     }
 
     /// Removes what a crash has left of a backup. Call it when a node starts. If the data path is
@@ -185,12 +203,14 @@ impl NewBackup<'_> {
     }
 
     /// Syncs the backup, and lets it replace the last one.
-    pub fn finish(self, manifest: &[u8]) -> Result<(), BackupError> {
+    pub fn finish(self, manifest: &[u8], for_each: ForEachFolder) -> Result<(), BackupError> {
         replace_file(&self.dir, MANIFEST_FILE, manifest, false)?;
         sync_backup(&self.dir).map_err(|error| of_path(&self.dir, error))?;
         self.data_path.set_last_backup_aside()?;
         fs::rename(&self.dir, self.data_path.backup_dir())?;
-        Ok(sync_dir(self.data_path.dir())?)
+        sync_dir(self.data_path.dir())?;
+        self.data_path.remove_old_topics(for_each);
+        Ok(())
     }
 }
 

@@ -122,7 +122,7 @@ mod waiting;
 pub use self::log::{LogOptions, Mode};
 pub use attempt::{Attempt, PriorAttempts};
 pub use backlog_mark::{read_backlog_mark, write_backlog_mark};
-pub use backup::{BackupError, MANIFEST_FILE, NewBackup};
+pub use backup::{BackupError, ForEachFolder, MANIFEST_FILE, NewBackup};
 pub use backup_files::BackupFiles;
 pub use batch::{Batch, BatchedMessage};
 pub use blocks::{BlockRead, ReadBlock};

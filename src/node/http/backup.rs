@@ -47,7 +47,7 @@ pub(super) async fn make(State(node): State<Arc<Node>>) -> Response {
 /// `DELETE /backup`
 pub(super) async fn remove(State(node): State<Arc<Node>>) -> Response {
     answer(&node, "remove", |registry| {
-        Ok(json(&serde_json::json!({ "removed": registry.data_path().remove_backup()? })))
+        Ok(json(&serde_json::json!({ "removed": backup::remove(registry)? })))
     })
     .await
 }

@@ -5,8 +5,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use grapevine_storage::{BackupError, DataPath, Disk as _, SmallFile};
+use grapevine_storage::{BackupError, DataPath, Disk as _, ForEachFolder, SmallFile};
 use tempfile::TempDir;
+
+const IN_TURN: ForEachFolder = |folders, work| folders.iter().for_each(work);
 
 const FIRST: &str = "00000000000000000000.seg";
 const LAST: &str = "00000000000000000009.seg";
@@ -27,7 +29,7 @@ fn back_up(data_path: &DataPath, meanwhile: impl FnOnce()) -> PathBuf {
     backup.fix_moment();
     meanwhile();
     backup.write(&["left-out"]).expect("written");
-    backup.finish(b"{}").expect("finished");
+    backup.finish(b"{}", IN_TURN).expect("finished");
     data_path.backup_dir()
 }
 
@@ -59,7 +61,9 @@ fn only_closed_segments_are_shared_and_no_backup_holds_another() {
     let topic = backup.join("topics/t.topic");
     let links = Vec::from_iter(names(&topic).iter().map(|it| topic.join(it).metadata().unwrap()));
     assert_eq!(Vec::from_iter(links.iter().map(|it| it.nlink())), [2, 1, 1]);
-    assert!(data_path.remove_backup().unwrap() && !data_path.remove_backup().unwrap());
+    assert!(
+        data_path.remove_backup(IN_TURN).unwrap() && !data_path.remove_backup(IN_TURN).unwrap()
+    );
     assert!(!names(folder.path()).iter().any(|name| name.starts_with("backup")));
 }
 
@@ -182,7 +186,7 @@ fn a_backup_on_which_a_node_runs_or_has_run_is_not_replaced() {
     restored.clean_up_backups().unwrap();
     drop(restored);
     assert!(matches!(data_path.begin_backup(), Err(BackupError::Foreign(_))));
-    assert!(matches!(data_path.remove_backup(), Err(BackupError::Foreign(_))));
+    assert!(matches!(data_path.remove_backup(IN_TURN), Err(BackupError::Foreign(_))));
     assert_unchanged(&data_path.backup_dir());
 }
 
