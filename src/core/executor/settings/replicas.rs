@@ -66,7 +66,9 @@ impl<H: Host> Executor<'_, H> {
             }
         }
 
-        let has_dropped_any = self.finish_dropped(chapter);
+        // A compacted chapter is not sorted by time, so its earlier records may be newer.
+        let first = if self.is_compacted(chapter) { span.first.seq } else { 0 };
+        let has_dropped_any = self.finish_dropped(chapter, first);
         if has_dropped_any {
             let finished = self.host().replicator().finished(chapter).cloned();
             let mut arriving = finished.unwrap_or_default();
@@ -128,7 +130,7 @@ impl<H: Host> Executor<'_, H> {
             };
             drop(replicator);
             if is_due {
-                self.finish_dropped(chapter);
+                self.finish_dropped(chapter, 0);
             }
         }
         let files = self.host().small_files();
@@ -156,7 +158,7 @@ impl<H: Host> Executor<'_, H> {
             self.drop_in_replica(chapter, queue, Aspect::Deletion, *cutoff);
         }
 
-        let has_dropped_any = self.finish_dropped(chapter);
+        let has_dropped_any = self.finish_dropped(chapter, 0);
         has_dropped_any && self.host().replicator().is_finished(chapter)
     }
 
@@ -166,16 +168,16 @@ impl<H: Host> Executor<'_, H> {
             || replicator.state(chapter).is_some_and(|(_, role)| role == Role::Primary)
     }
 
-    /// Finishes the records of a chapter that requests have dropped. Returns whether there were
-    /// any.
-    fn finish_dropped(self, chapter: &Chapter) -> bool {
+    /// Finishes the records of a chapter that requests have dropped, from the seq `first` on.
+    /// Returns whether there were any.
+    fn finish_dropped(self, chapter: &Chapter, first: u64) -> bool {
         let dropped = self.state().settings().dropped.lock().take(chapter);
         let Some(dropped) = dropped else { return false };
         if let Some(end) = dropped.get(&Reader::Backlog) {
             self.finish_backlog(chapter, *end);
         }
         for (reader, end) in &dropped {
-            let done = &Ranges::below(*end);
+            let done = &Ranges::from_iter([(first, *end)]);
             for replay in reader.channel().iter().flat_map(|it| self.replays_in(chapter, it)) {
                 // A replay that is in force was requested after these records were dropped.
                 if !self.is_replay_in_force(chapter, &replay) {
