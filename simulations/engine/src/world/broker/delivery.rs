@@ -265,6 +265,10 @@ impl World<'_> {
         if pulled.has_more || (pulled.is_ready && !got.is_empty()) || !is_parked {
             self.pull_soon(b, index, conn);
         }
+        if b.workers.is_some() {
+            // A replay may bring back what a policy has only just dropped.
+            self.check_dropped(b, index, topic)?;
+        }
         for &message in &got {
             b.counters.delivered += 1;
             b.lookup_consumers.waiting_since.remove(&(subscription.local_topic(), channel));
