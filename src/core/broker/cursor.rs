@@ -121,12 +121,12 @@ impl ChannelCursor {
         passed
     }
 
-    /// The messages that count towards limits: `depth` without replayed messages. Their bytes may
+    /// The messages that count towards limits: `depth` without a requested replay. Their bytes may
     /// be too many while the cursor [has unmeasured](Self::has_unmeasured) records.
     pub(crate) fn unread(&self) -> Waiting {
         let all = Waiting::between(self.next, self.end, self.new_depth());
         mutant!(CancelledBytesCount, return all);
-        all.without_bytes(self.passed_bytes.bytes())
+        all.without_bytes(self.passed_bytes.bytes()).and(self.missed())
     }
 
     /// Forgets the size of the passed records ahead, after a change to them that has not read them.
@@ -254,11 +254,13 @@ impl ChannelCursor {
     /// Stops counting the records among `done` as pending ahead, before they count as finished
     /// elsewhere. `deferred` of them are deferred publishes.
     pub(crate) fn forget_pending_ahead(&mut self, done: &Ranges, deferred: u64) {
-        // A kept job may be finished here already. Counted twice, it would hide a waiting one.
-        let kept_before = self.kept.count(self.next.seq, u64::MAX);
+        // Some of them may be finished here already. Counted twice, each would hide a waiting one.
+        let mut counted = self.finished_ahead.without(&self.skipped());
+        counted.union(&self.kept);
+        let ahead = |records: &Ranges| records.count(self.next.seq, u64::MAX);
+        let ended = ahead(&counted) - ahead(&counted.without(done));
         self.kept = self.kept.without(done);
-        let kept = kept_before - self.kept.count(self.next.seq, u64::MAX);
-        self.deferred_ahead = self.deferred_ahead.saturating_sub(kept + deferred);
+        self.deferred_ahead = self.deferred_ahead.saturating_sub(ended + deferred);
     }
 
     /// Notes that the cursor has read a record which is, or once was, pending ahead of it.

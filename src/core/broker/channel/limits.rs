@@ -172,11 +172,9 @@ impl Channel {
         mut cut: Cut<'_>,
         bytes_left: &mut usize,
     ) -> io::Result<()> {
+        self.drop_missed(id, log, cursor, &mut cut, bytes_left)?;
         let before = cursor.next;
-        if !cut.is_too_long() && !cut.may_expire(before, cursor.oldest) {
-            return Ok(());
-        }
-        let mut is_over = false;
+        let mut is_over = !cut.is_too_long() && !cut.may_expire(before, cursor.oldest);
         while *bytes_left > 0 && !is_over {
             let until = cursor.take_jumps();
             let from = cursor.next;
@@ -192,17 +190,8 @@ impl Channel {
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
                 cursor.next = record.next;
                 // Deferred messages stay in the channel.
-                if self.skips(id, cursor, &record, cut.now) {
-                    return ControlFlow::Continue(());
-                }
-                if is_delayed || is_returned(&record) {
-                    // The channel finds it only now. Its delivery decides what becomes of it.
-                    let due = cut.now.due(record.deliver_at, record.timestamp);
-                    cut.subtract(record.position, record.next);
-                    self.defer(PendingMessage::new(id, &record), due);
-                } else {
-                    self.pending.updates.finish(id, record.position.seq, record.next.seq);
-                    cut.count(&record);
+                if !self.skips(id, cursor, &record, cut.now) {
+                    self.drop_record(id, &record, &mut cut);
                 }
                 ControlFlow::Continue(())
             })?;
@@ -215,6 +204,50 @@ impl Channel {
         self.is_dirty |= cursor.next != before;
         self.counters.dropped.add(cut.dropped);
         Ok(())
+    }
+
+    /// Drops the messages that a late channel has missed in a chapter, and that `cut` selects. They
+    /// are older than those that its cursor has yet to read.
+    fn drop_missed<D: Disk>(
+        &mut self,
+        id: LogId,
+        log: &mut Log<D>,
+        cursor: &mut ChannelCursor,
+        cut: &mut Cut<'_>,
+        bytes_left: &mut usize,
+    ) -> io::Result<()> {
+        let from = cursor.replay_position().filter(|_| cursor.missed().messages() > 0);
+        let Some(from) = from.filter(|it| cut.is_too_long() || cut.may_expire(*it, None)) else {
+            return Ok(());
+        };
+        log.read_gapless(from, cursor.end.seq, &mut |record: Record<'_>| {
+            let is_unread = cursor.will_replay(record.position.seq);
+            let stays = cursor.never_expires(record.position.seq)
+                || record.deliver_at == 0 && !cut.is_due(&record);
+            if *bytes_left == 0 || is_unread && stays || cursor.missed().messages() == 0 {
+                return ControlFlow::Break(());
+            }
+            *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
+            cursor.advance_replay(record.next);
+            if is_unread {
+                self.drop_record(id, &record, cut);
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(())
+    }
+
+    /// Drops a message that was just read, unless its delivery must decide what becomes of it.
+    fn drop_record(&mut self, id: LogId, record: &Record<'_>, cut: &mut Cut<'_>) {
+        if record.deliver_at != 0 || is_returned(record) {
+            let due = cut.now.due(record.deliver_at, record.timestamp);
+            cut.subtract(record.position, record.next);
+            self.defer(PendingMessage::new(id, record), due);
+        } else {
+            self.pending.updates.finish(id, record.position.seq, record.next.seq);
+            cut.count(record);
+        }
+        self.is_dirty = true;
     }
 }
 

@@ -8,15 +8,25 @@ use grapevine_storage::{Position, Ranges};
 
 use super::{ChannelCursor, CountedRanges};
 use crate::Replayed;
+use crate::limits::Waiting;
 
 /// What a channel gets again from one chapter.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
     /// The records that it has yet to read, from `next` on.
     todo: CountedRanges,
+    /// Those of them that a late channel has missed. Only these are subject to limits.
+    missed: CountedRanges,
     next: Position,
     /// Those, and the ones that it has read.
     all: Replayed,
+}
+
+impl Replay {
+    fn set_todo(&mut self, todo: Ranges) {
+        self.missed = CountedRanges::new(todo.without(&self.all.requested));
+        self.todo = CountedRanges::new(todo);
+    }
 }
 
 impl ChannelCursor {
@@ -27,17 +37,17 @@ impl ChannelCursor {
         let next = self.replay_position().map_or(from, |next| next.min(from));
         todo.union(&more.records.without(pending));
         let replay = self.replay.get_or_insert_default();
-        replay.todo = CountedRanges::new(todo);
         replay.next = next;
         replay.all.records.union(&more.records);
         replay.all.requested.union(&more.requested);
+        replay.set_todo(todo);
         self.reported_until = self.reported_until.min(next.seq);
     }
 
     /// Takes records out of the replay, because they are finished or dropped.
     pub(crate) fn end_replay_of(&mut self, done: &Ranges) {
         if let Some(replay) = &mut self.replay {
-            replay.todo = CountedRanges::new(replay.todo.without(done));
+            replay.set_todo(replay.todo.without(done));
             replay.all.records = replay.all.records.without(done);
         }
     }
@@ -53,7 +63,16 @@ impl ChannelCursor {
         self.replay.as_ref().map_or(0, |it| it.todo.count(it.next.seq, until.min(self.end.seq)))
     }
 
-    /// The first of those.
+    /// Those of them that a late channel has missed, each with the mean size of the records ahead.
+    pub(crate) fn missed(&self) -> Waiting {
+        let Some(replay) = self.replay.as_ref() else { return Waiting::default() };
+        let messages = replay.missed.count(replay.next.seq, self.end.seq);
+        let ahead = self.end.seq.saturating_sub(replay.next.seq).max(1);
+        let mean_bytes = self.end.offset.saturating_sub(replay.next.offset) / ahead;
+        Waiting::of(messages as usize, (messages * mean_bytes) as usize)
+    }
+
+    /// The first record that the replay has yet to read, if the channel has received it.
     #[inline] // for each pull
     pub(crate) fn first_replayed(&self) -> Option<u64> {
         let replay = self.replay.as_ref()?;
@@ -112,5 +131,6 @@ impl ChannelCursor {
             replay.next = replay.next.max(self.next);
         }
         replay.todo.move_bounds(replay.next.seq, self.end.seq);
+        replay.missed.move_bounds(replay.next.seq, self.end.seq);
     }
 }

@@ -4,12 +4,16 @@ use grapevine_storage::ChapterName;
 
 use super::*;
 use crate::edge_tests::{Owner, channel, drain};
-use crate::{EndReason, HoldReview, LateChannel};
+use crate::{EndReason, HoldReview, LateChannel, Overflow};
 
-fn publish(node: &mut Node, body: &str, now: Now) {
+fn try_publish(node: &mut Node, body: &str, now: Now) -> bool {
     let mut batch = Batch::new();
     batch.push(body.as_bytes(), 0);
-    assert!(node.publish(&mut batch, now));
+    node.publish(&mut batch, now)
+}
+
+fn publish(node: &mut Node, body: &str, now: Now) {
+    assert!(try_publish(node, body, now));
 }
 
 #[test]
@@ -167,6 +171,23 @@ fn what_a_late_channel_has_missed_expires_here_and_at_the_next_primary() {
     let now = later(NOW, 11 * MINUTE);
     assert_eq!(take(&node.successor(now), "late", now), ["young"]);
     assert_eq!(take(&node, "late", now), ["young"]);
+}
+
+#[test]
+fn what_a_late_channel_has_missed_counts_towards_its_limits() {
+    for (overflow, kept) in [(Overflow::Reject, ["a", "b"]), (Overflow::DropOldest, ["b", "c"])] {
+        let rules = Rules { max_messages: Some(2), overflow: Some(overflow), ..Rules::default() };
+        let mut node = Node::new(true, &policy_for_all(rules));
+        channel(&mut node.lock(), "old");
+        publish(&mut node, "a", NOW);
+        publish(&mut node, "b", NOW);
+        take(&node, "old", NOW);
+        let now = later(NOW, MINUTE);
+        add_late_channel(&node, now);
+
+        assert_eq!(try_publish(&mut node, "c", now), overflow == Overflow::DropOldest);
+        assert_eq!(take(&node, "late", now), kept);
+    }
 }
 
 #[test]
