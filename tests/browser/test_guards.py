@@ -42,6 +42,18 @@ def test_the_button_of_another_site_changes_nothing(cluster, browser, other_site
     assert all("kept" in node.topics() for node in cluster.nodes)
 
 
+@pytest.mark.parametrize("path", ["/topic/delete", "/cluster/delete", "/topic/empty"])
+def test_another_site_cannot_use_the_http_api(cluster, browser, other_site, path):
+    cluster.publish("kept")
+    other_site.page = f"""
+        <!doctype html><title>A prize</title>
+        <form method="post" action="http://{cluster.nodes[0].http}{path}?topic=kept"><button>Take it</button></form>"""
+    browser.driver.get(other_site.url)
+    browser.press("Take it")
+    browser.wait(lambda: "CROSS_SITE_REQUEST" in browser.driver.page_source, "is refused")
+    assert all(node.topics()["kept"]["depth"] > 0 for node in cluster.nodes)
+
+
 def test_no_other_site_shows_the_pages_as_its_own(cluster, browser, other_site):
     other_site.page = f'<!doctype html><iframe src="http://{cluster.nodes[0].http}/admin"></iframe>'
     browser.driver.get(other_site.url)

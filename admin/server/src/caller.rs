@@ -5,8 +5,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use data_encoding::BASE64;
 use grapevine_auth::http_auth::Visitor;
-use grapevine_auth::is_cross_site;
-use grapevine_http::{ApiError, Remote};
+use grapevine_http::{ApiError, CROSS_SITE_REQUEST, Remote, is_cross_site};
 use http::HeaderName;
 use http::header::{AUTHORIZATION, HOST, USER_AGENT};
 use http::request::Parts;
@@ -37,10 +36,9 @@ impl Caller {
     ///
     /// The user may not make changes, or another site's page has sent the request.
     pub(super) fn check_change(&self) -> Result<(), ApiError> {
-        let forbidden = |code| ApiError { status: http::StatusCode::FORBIDDEN, code };
         match (self.may_change, self.is_cross_site) {
-            (false, _) => Err(forbidden("FORBIDDEN")),
-            (true, true) => Err(forbidden("CROSS_SITE_REQUEST")),
+            (false, _) => Err(ApiError { status: http::StatusCode::FORBIDDEN, code: "FORBIDDEN" }),
+            (true, true) => Err(CROSS_SITE_REQUEST),
             (true, false) => Ok(()),
         }
     }

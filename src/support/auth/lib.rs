@@ -10,14 +10,12 @@
 
 mod file;
 pub mod http_auth;
-mod origin;
 mod permit;
 mod reload;
 mod roles;
 mod secret;
 
 pub use file::{Client, Digest};
-pub use origin::is_cross_site;
 pub use permit::{BadGrant, Compiled, Permissions};
 pub use reload::AuthFile;
 pub use roles::Roles;

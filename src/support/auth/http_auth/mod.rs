@@ -10,9 +10,9 @@ mod sessions;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::{AuthFile, Client, Permissions, Secret, is_cross_site};
+use crate::{AuthFile, Client, Permissions, Secret};
 use axum::response::Response;
-use grapevine_http::{Guard, Identity, Need, Query, Remote};
+use grapevine_http::{Guard, Identity, Need, Query, Remote, is_cross_site};
 use grapevine_protocol::Verb;
 use http::request::Parts;
 use http::{HeaderMap, Method};

@@ -1,7 +1,13 @@
 //! Protection against pages of other sites that use a visitor's browser to change something here.
 
 use http::header::{HOST, ORIGIN};
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, StatusCode};
+
+use crate::answer::ApiError;
+
+/// The refusal of such a request.
+pub const CROSS_SITE_REQUEST: ApiError =
+    ApiError { status: StatusCode::FORBIDDEN, code: "CROSS_SITE_REQUEST" };
 
 /// Whether a page of this site sent the request. Browsers send it over HTTPS and to localhost.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
