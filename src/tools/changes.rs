@@ -1,7 +1,5 @@
 //! `grapevine pause`, `resume`, `seek`, `empty` and `delete` change a queue on all nodes.
 
-use std::io::IsTerminal;
-
 use clap::Parser;
 use grapevine_admin::health::{Cause, MissingNodes};
 use grapevine_clock::wall_ns;
@@ -46,8 +44,6 @@ fn channel_and_place(words: &[String]) -> Result<(Queue, &str), String> {
 /// Moves a channel. Exit code 1 if that fails on a node.
 pub fn seek(SeekFlags { mut change_flags, drop }: SeekFlags, words: &[String]) -> Started {
     let (queue, place) = channel_and_place(words)?;
-    // In a script, `newest` or `-drop` is the confirmation.
-    change_flags.yes |= !std::io::stdin().is_terminal();
     change_flags.node.check()?;
     let place = Some(Place::new(place, drop));
     let operation = Operation::Seek;

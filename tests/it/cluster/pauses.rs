@@ -169,7 +169,7 @@ fn commands_and_the_admin_name_a_node_that_is_down() {
     for command in ["peek t/c", "dead list t/c"] {
         assert_says(node, command, 1, &down);
     }
-    for command in ["seek t/c newest", "empty -yes t/c"] {
+    for command in ["seek -yes t/c newest", "empty -yes t/c"] {
         assert_says(node, command, 0, &down);
     }
     assert!(admin(node, "POST", r#"{"action":"pause"}"#).contains(&down));

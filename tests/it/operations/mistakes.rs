@@ -24,7 +24,13 @@ fn commands_count_before_they_drop() {
     assert_says(node, &format!("seek t c {id}"), 0, "no messages dropped, 3 messages waiting");
     assert_says(node, "seek -dry-run t c newest", 0, "would be moved: 3 messages dropped");
     assert_says(node, "empty t c", 1, "drops 6 unfinished messages");
-    assert_says(node, &format!("seek -drop t c {id}"), 0, "1 message dropped, 2 messages waiting");
+    assert_says(node, &format!("seek -drop t c {id}"), 1, "-yes");
+    assert_says(
+        node,
+        &format!("seek -drop -yes t c {id}"),
+        0,
+        "1 message dropped, 2 messages waiting",
+    );
     assert_says(node, "delete t", 1, "drops 2 unfinished messages");
     assert_says(node, "delete -yes t", 0, "deleted: 2 messages dropped");
 }
