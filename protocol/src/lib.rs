@@ -39,7 +39,8 @@ pub use message_id::{MESSAGE_ID_LEN, MessageId};
 pub use moment::Moment;
 pub use mpub::{Messages, parse_mpub, split_mpub_lines};
 pub use name::{
-    ChannelName, InvalidName, NAME_BYTES_MAX, TopicName, is_ephemeral, is_valid_name, stable_hash,
+    ChannelName, DEAD_SUFFIX, InvalidName, NAME_BYTES_MAX, TopicName, is_ephemeral, is_valid_name,
+    stable_hash,
 };
 pub use publish_failure::PublishFailure;
 pub use text_file::{NotUtf8, text_of_file};

@@ -23,6 +23,9 @@ pub fn is_valid_name(name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
     base.iter().fold(!base.is_empty(), |is_valid, &byte| is_valid & IN_NAMES[usize::from(byte)])
 }
 
+/// The suffix of dead-letter topics. Their own channels produce no dead letters.
+pub const DEAD_SUFFIX: &str = ".dead";
+
 /// Whether a topic or channel of this name is in memory only and ends with its last user.
 pub fn is_ephemeral(name: &str) -> bool {
     name.ends_with(EPHEMERAL)

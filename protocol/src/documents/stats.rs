@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::DEAD_SUFFIX;
 use crate::go_json::go_float;
 
 /// `GET /info` of nsqd.
@@ -89,7 +90,10 @@ impl StatsTotals {
         let mut totals = Self { topics: topics.len() as u64, ..Self::default() };
         for topic in topics {
             totals.message_count += topic.message_count;
-            totals.depth += topic.depth;
+            // Dead letters wait for no consumer, unless their topic has a channel.
+            if !topic.topic_name.ends_with(DEAD_SUFFIX) {
+                totals.depth += topic.depth;
+            }
             totals.channels += topic.channels.len() as u64;
             for channel in &topic.channels {
                 totals.channel_message_count += channel.message_count;

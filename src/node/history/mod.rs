@@ -27,7 +27,7 @@ use std::fmt::Write as _;
 
 use grapevine_admin::history::{Event, EventKind, NodeHistory, Request, Sample, Samples, Span};
 use grapevine_broker::Now;
-use grapevine_protocol::Moment;
+use grapevine_protocol::{DEAD_SUFFIX, Moment};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
@@ -110,7 +110,11 @@ impl History {
                 reading.sample.published /= steps;
                 reading.sample.finished /= steps;
             }
-            total.add(self.add_topic(&mut recorder, topic.name(), &readings));
+            let sample = self.add_topic(&mut recorder, topic.name(), &readings);
+            // Dead letters wait for no consumer, unless their topic has a channel.
+            if !topic.name().ends_with(DEAD_SUFFIX) || readings.len() > 1 {
+                total.add(sample);
+            }
         }
         recorder.finish(total);
         recorder.set_sample_time(registry.clock().moment().since(now.mono));

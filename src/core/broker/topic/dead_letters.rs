@@ -10,7 +10,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, DEAD_SUFFIX, TopicName};
 use grapevine_storage::{Disk, LogId, Position, Record, StoredMessage};
 
 use crate::dead_cause::{DeadCause, DeadReason};
@@ -24,9 +24,6 @@ pub(crate) const NO_CONSUMER: ConsumerId = ConsumerId(u64::MAX);
 /// The most dead letters that are read at a time, and the body bytes after which reading stops.
 pub(crate) const DEAD_LETTERS_MAX: usize = 256;
 const DEAD_LETTER_BYTES_MAX: usize = 4 << 20;
-
-/// The suffix of dead-letter topics. Their own channels produce no dead letters.
-pub const DEAD_SUFFIX: &str = ".dead";
 
 /// The suffix of ephemeral names. Dead-letter topics are durable, so their names leave it out.
 const EPHEMERAL_SUFFIX: &str = "#ephemeral";
