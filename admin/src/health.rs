@@ -15,6 +15,7 @@ mod consumers;
 mod denial;
 mod homes;
 mod kind;
+mod last_queues;
 mod missing;
 mod nodes;
 mod protection;
@@ -38,6 +39,7 @@ pub use self::channels::{ChannelRow, Selection, channel_rows};
 pub use self::denial::Denial;
 pub use self::homes::TopicHome;
 pub use self::kind::{Kind, Level};
+pub use self::last_queues::{LAST_QUEUES_MAX, LastQueue, LastQueues};
 pub use self::missing::{Cause, MissingNode, MissingNodes};
 pub use self::nodes::{NoReport, NodeHealth, NodeState, SurveyedNode};
 pub use self::protection::Protection;
@@ -92,7 +94,7 @@ pub struct Trouble {
     pub caused_by: Option<Kind>,
     /// The trouble of each node, if this one sums up several.
     pub details: Vec<Self>,
-    /// Whether its nodes have vanished together, and may be running beyond a network partition.
+    /// Whether its nodes have vanished at once, and may be running beyond a network partition.
     #[serde(skip)]
     pub may_be_partition: bool,
     /// Whether its queue may have consumers at other nodes, so that nobody should delete it.

@@ -46,6 +46,7 @@ pub use jobs::change_jobs;
 pub use letters::letters;
 pub use list::Wanted;
 pub use login::{User, before_login, login};
+pub use lookup::LookupPage;
 pub use manual::manual;
 pub use messages::{Filter, messages};
 pub use outcome::{drop_letters, outcome, problem};

@@ -14,6 +14,7 @@ mod nodes;
 mod processes;
 mod recent;
 mod replicas;
+mod sides;
 mod stats;
 mod topics;
 
@@ -30,5 +31,6 @@ pub use nodes::{NodeRow, NodeTopic, finish, nodes, tombstoned};
 pub use processes::{Process, processes};
 pub use recent::{Key, Point, Recent, row};
 pub use replicas::{Replicas, ReplicasRow, replicas};
+pub use sides::{Side, Sides};
 pub use stats::{ChannelSums, ClientRow, HostStats, TopicSums, channel, node, publishers, topic};
 pub use topics::{TopicRow, inactive, topic_rows};

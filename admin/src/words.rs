@@ -96,6 +96,19 @@ pub fn sentence(text: &str) -> String {
     sentence
 }
 
+/// Stands before the names `.` and `..` in a path, which a browser would resolve. No name has it.
+const DOTS_MARK: &str = "~";
+
+/// The name of a topic, a channel or a node, as one segment of a path.
+pub fn segment(name: &str) -> String {
+    if matches!(name, "." | "..") { format!("{DOTS_MARK}{name}") } else { escaped(name) }
+}
+
+/// The name in a decoded [`segment`].
+pub fn name_in(segment: &str) -> &str {
+    segment.strip_prefix(DOTS_MARK).filter(|name| matches!(*name, "." | "..")).unwrap_or(segment)
+}
+
 /// `text`, escaped for an address.
 pub fn escaped(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()

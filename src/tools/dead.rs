@@ -146,7 +146,10 @@ async fn handle(
         Verb::Drop => (Wording::Letters("dropped"), "drop"),
         Verb::Make => unreachable!("`make` selects no dead letters"),
     };
-    let steps = Step::at_each(answers, &format!("/dead/{route}?{query}"), |found| match verb {
+    // More may die while the question is open.
+    let until = LettersPage::until(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
+    let path = format!("/dead/{route}?{query}&{}", query_of(&[("until", &until)]));
+    let steps = Step::at_each(answers, &path, |found| match verb {
         Verb::Drop => Some(SeekDocument { dropped: found.count, ..SeekDocument::default() }),
         _ => Some(SeekDocument { again: found.count, ..SeekDocument::default() }),
     });

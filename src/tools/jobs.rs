@@ -66,26 +66,27 @@ fn start(action: JobAction, flags: JobFlags, words: &[String]) -> Started {
     }
     flags.node.check()?;
 
-    let filter = query_of(&[("id", &ids.join(",")), ("contains", &contains.unwrap_or_default())]);
-    let query = format!("{}&{filter}", queue.query());
-    let command = Command { action, flags, ids };
+    let filter = query_of(&[("contains", &contains.unwrap_or_default())]);
+    let command = Command { action, flags, query: format!("{}&{filter}", queue.query()), ids };
     Ok(queue.run(action.name(), &command.flags.node, async {
         let outsiders = Outsiders::of(&command.flags.node.view().await?).await?;
         let is_covered = outsiders.with_topic(&queue.topic).check_none("this leaves out");
-        both(command.run(&query).await, is_covered)
+        both(command.run().await, is_covered)
     }))
 }
 
 struct Command {
     action: JobAction,
     flags: ChangeFlags,
+    /// The queue, and the text to look for.
+    query: String,
     ids: Vec<String>,
 }
 
 impl Command {
-    async fn run(&self, query: &str) -> Result<(), String> {
+    async fn run(&self) -> Result<(), String> {
         let progress = Arc::default();
-        let request = self.request(query).await?;
+        let request = self.request(&self.ids.join(",")).await?;
         // Jobs may begin to run during a count. With `-yes`, only ids need to be checked first.
         let is_confirmed = self.flags.yes && !self.flags.dry_run && self.ids.is_empty();
         let mut result = match is_confirmed {
@@ -105,20 +106,40 @@ impl Command {
         }
 
         if !self.flags.dry_run && !is_confirmed {
-            let found = result.sum();
-            if found.count + found.running > 0 || self.flags.yes {
-                self.flags.confirm(&self.lines(&result, "would be "), &self.risk(found.count))?;
-                let progress = Arc::default();
-                // The members may have changed while the question was open.
-                result = with_progress(&progress, self.request(query).await?.make(&progress)).await;
-            }
+            result = self.confirm_and_make(result).await?;
         }
         self.report(&result)
     }
 
-    async fn request(&self, query: &str) -> Result<JobsRequest, String> {
+    /// Asks, and then changes the `counted` jobs.
+    async fn confirm_and_make(&self, mut counted: JobsResult) -> Result<JobsResult, String> {
+        let progress = &Arc::default();
+        let mut ids = self.ids.join(",");
+        while !self.flags.yes {
+            let count = counted.sum().count;
+            if count == 0 {
+                return Ok(counted);
+            }
+            self.flags.confirm(&self.lines(&counted, "would be "), &self.risk(count))?;
+            if let Some(of_counted) = counted.counted_ids() {
+                ids = of_counted;
+                break;
+            }
+            // They are too many to name them, so the question is repeated if more have come.
+            counted = with_progress(progress, self.request(&ids).await?.count(progress)).await;
+            if counted.sum().count <= count {
+                break;
+            }
+        }
+        let progress = &Arc::default();
+        // The members may have changed while the question was open.
+        Ok(with_progress(progress, self.request(&ids).await?.make(progress)).await)
+    }
+
+    async fn request(&self, ids: &str) -> Result<JobsRequest, String> {
         let (servers, members) = self.flags.node.members().await?;
-        Ok(JobsRequest::new(servers, nodes_up(&members), self.action, query))
+        let query = format!("{}&{}", self.query, query_of(&[("id", ids)]));
+        Ok(JobsRequest::new(servers, nodes_up(&members), self.action, &query))
     }
 
     fn risk(&self, count: u64) -> String {

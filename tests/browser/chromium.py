@@ -3,7 +3,7 @@
 import json
 import os
 import shutil
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from urllib.parse import urlsplit
 
 from cluster import ANSWER_SECONDS, wait
@@ -114,6 +114,15 @@ class Browser:
     def load(self, source):
         """Runs a library in the page."""
         self._tell("Runtime.evaluate", expression=source)
+
+    @contextmanager
+    def running_first(self, source):
+        """Runs a script in each new page, before the page's own."""
+        added = self._tell("Page.addScriptToEvaluateOnNewDocument", source=source)
+        try:
+            yield
+        finally:
+            self._tell("Page.removeScriptToEvaluateOnNewDocument", **added)
 
     def run(self, script, *arguments):
         return self.driver.execute_script(script, *arguments)

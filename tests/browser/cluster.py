@@ -69,10 +69,11 @@ def _logged_port(node, message, field):
 class Admin:
     """A standalone nsqadmin at `http`, which asks `nodes`. It has its pages where a node has them."""
 
-    def __init__(self, nodes):
+    def __init__(self, nodes, role="nsqd"):
+        """With the `role` lookupd, it asks them as lookups."""
         self._folder = Path(tempfile.mkdtemp(prefix="grapevine-browser-"))
         command = [*END_WITH_PARENT, PROGRAM, "nsqadmin", "-http-address=127.0.0.1:0", "-base-path=/admin",
-                   *(f"-nsqd-http-address={node.http}" for node in nodes)]
+                   *(f"-{role}-http-address={node.http}" for node in nodes)]
         self._process = Process("nsqadmin", command, self._folder / "log")
         self._process.launch()
         self.http = _logged(self._process, re.compile(r"HTTP: listening.*?([\d.]+:\d+)").search, "the address")[1]
@@ -85,7 +86,7 @@ class Admin:
 class Cluster:
     """Nodes that know each other."""
 
-    def __init__(self, count=3, has_login=False, has_machines=False, first_machine=1):
+    def __init__(self, count=3, has_login=False, has_machines=False, first_machine=1, flags=()):
         """With `has_machines`, each node has a machine that can be cut off. No two clusters may share their numbers."""
         self._folder = Path(tempfile.mkdtemp(prefix="grapevine-browser-"))
         self.nodes = []
@@ -95,9 +96,9 @@ class Cluster:
         if has_login:
             self._auth_file.write_text(CLIENTS)
         for machine in self._machines:
-            self.add(host=machine.address, ports=PORTS, wrap=machine.prefix)
+            self.add(host=machine.address, ports=PORTS, wrap=machine.prefix, flags=flags)
         while len(self.nodes) < count:
-            self.add()
+            self.add(flags=flags)
 
     def add(self, host="127.0.0.1", ports=None, wrap=(), flags=()):
         """One node more; all others know it when this returns.

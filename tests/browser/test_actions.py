@@ -31,7 +31,9 @@ def test_create(cluster, browser):
     browser.fill("Name of the topic", "new.topic")
     browser.fill("Its first channel (optional)", "first")
     browser.press("Create")
-    browser.shows("new.topic", "Created.", "with 1 channel: first")
+    browser.shows("new.topic", "Created.", "1 channel", "first")
+    browser.open(cluster.nodes[0], "/channels")
+    browser.wait(lambda: "new.topic/first" in browser.rows(), "lists the channel")
     # A topic comes to a node with its first message, and finds its channels there.
     cluster.publish("new.topic")
     everywhere(cluster, "new.topic", lambda found: set(found["channels"]) == {"first"}, "has the channel")
@@ -219,7 +221,8 @@ def test_dead_letters_by_reason(cluster, topic, browser):
     browser.press("Drop all 295…")
     assert "reason=max_attempts" in browser.driver.current_url
     browser.press("Drop them")
-    browser.shows("Dropped permanently: 295 dead letters.", "5 dead letters, the newest first")
+    browser.shows("Dropped permanently: 295 dead letters.", "None matches.")
+    browser.open(node, f"/topics/{topic}/billing/dead")
     browser.press("Return all 5…")
     browser.press("Return them")
     browser.shows("Returned to the channel: 5 dead letters.", "This channel has none.")
@@ -243,3 +246,23 @@ def test_policies_that_are_wrong_or_outdated_stay_in_the_editor(cluster, browser
     browser.press("Remove them")
     browser.shows("There are no policies.")
     wait(lambda: not any(node.policies() for node in cluster.nodes), "no node has policies")
+
+
+def test_a_search_finds_what_the_page_shows(cluster, topic, browser):
+    node = cluster.nodes[0]
+    node.publish(topic, '{"customer":42}', '{"customer": 43}')
+    browser.open(node, f"/topics/{topic}/billing/messages?contains=customer")
+    lines = [body.strip("{ }") for body in browser.all(".cards pre")]
+    assert len(lines) == 2
+    for line in lines:
+        browser.fill("Body contains", line, Keys.ENTER)
+        browser.wait(lambda line=line: browser.all(".cards pre") == [f"{{ {line} }}"], f"finds {line}")
+
+
+def test_replay_takes_a_time_as_the_page_prints_it(cluster, topic, browser):
+    browser.open(cluster.nodes[0], f"/topics/{topic}/billing/messages")
+    printed = re.search(r"published ((yesterday )?[\d:]+ \w+)", browser.text())[1]
+    browser.open(cluster.nodes[0], f"/topics/{topic}/billing")
+    browser.press("Replay…")
+    browser.fill("Replay from", printed, Keys.ENTER)
+    browser.shows("waiting afterwards: 15")

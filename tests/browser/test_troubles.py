@@ -119,6 +119,7 @@ def test_the_first_page_names_each_cause_and_leads_to_it(site, browser):
     assert site.is_named(lines)
     assert any(re.match(r"mails/smtp: The channel has \d dead letters", line) for line in lines)
     assert browser.row("orders")["Waiting"] == str(12 * count)
+    assert browser.figure("Waiting") == str(12 * count), "dead letters do not wait"
     assert browser.heading() == ("4 topics on 3 nodes" if count == 3 else "4 topics on 2 of 3 nodes")
     assert (f"These statistics leave out {site.last.http}" in browser.text()) == (count == 2)
     browser.look(PHONE)
@@ -126,7 +127,7 @@ def test_the_first_page_names_each_cause_and_leads_to_it(site, browser):
     assert "The oldest is from" not in browser.text() or "The oldest is from" in lines[0], "troubles fold"
     browser.look()
     if site.trouble == "cut":
-        browser.run("document.querySelector('.health .folded').open = true")
+        browser.run("document.querySelector('.health details.folded').open = true")
     links = browser.all(".health .what > a, .health .folded a")
     browser.press(*(link for link in links if link.endswith("where no consumer is connected.")))
     browser.shows("No consumers")
@@ -175,7 +176,7 @@ def test_all_members_are_listed(site, browser):
     else:
         browser.shows(f"Losing its disk would lose {'no' if only_here == '0' else only_here} message")
     assert browser.heading() == f"{last} {tag}"
-    assert ("orders/audit" in browser.rows()) == (site.trouble != "killed")
+    assert "orders/audit" in browser.rows()
     check(browser, site, "drained")
     go(browser, site, "/cluster", "cut")
     assert browser.heading() == verdict
@@ -188,7 +189,7 @@ def test_a_message_is_published_and_found(site, browser):
     browser.fill("Body of the message", '{"test":[1,"<b>"]}', Keys.TAB, Keys.ENTER)
     browser.shows("Published.")
     go(browser, site, "/topics/orders/audit/messages?contains=test", "drained")
-    assert browser.all(".cards pre") == ['{ "test": [ 1, "<b>" ] }']
+    assert browser.all(".cards pre") == ['{ "test":[ 1, "<b>" ] }']
     assert re.search(f"published (yesterday )?{TIME}", browser.text())
     browser.shows("1 of ")
 

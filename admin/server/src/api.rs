@@ -8,6 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use grapevine_admin::history;
 use grapevine_admin::pages::{Action, Content, Wanted};
 use grapevine_admin::sums::{self, TopicSums};
+use grapevine_admin::words::name_in;
 use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, Query, json, read_body};
 use grapevine_protocol::read_go_json;
@@ -183,16 +184,14 @@ fn outcome(report: &Result<Report, Failure>) -> String {
 }
 
 /// `GET /api/topics/<topic>`
-pub(super) async fn topic(OnBehalf(admin): OnBehalf, Path(name): Path<String>) -> Answer {
-    let found = admin.naming_missing(admin.topic(&name, Timeout::Full)).await?;
+pub(super) async fn topic(OnBehalf(admin): OnBehalf, Path(names): Path<Names>) -> Answer {
+    let found = admin.naming_missing(admin.topic(&names.topic, Timeout::Full)).await?;
     Ok(with_warning(found.value.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?, &found.missing))
 }
 
 /// `GET /api/topics/<topic>/<channel>`
-pub(super) async fn channel(
-    OnBehalf(admin): OnBehalf,
-    Path((topic, name)): Path<(String, String)>,
-) -> Answer {
+pub(super) async fn channel(OnBehalf(admin): OnBehalf, Path(names): Path<Names>) -> Answer {
+    let (topic, name) = names.both();
     let found = admin.naming_missing(admin.channel(&topic, &name, Timeout::Full)).await?;
     Ok(with_warning(found.value.ok_or(ApiError::not_found("CHANNEL_NOT_FOUND"))?, &found.missing))
 }
@@ -308,9 +307,31 @@ pub(super) async fn create(OnBehalf(admin): OnBehalf, caller: Caller, body: Body
 
 /// The names in the path `/topics/<topic>[/<channel>]`.
 #[derive(Debug, Deserialize)]
+#[serde(from = "Segments")]
 pub(super) struct Names {
     pub(super) topic: String,
     pub(super) channel: Option<String>,
+}
+
+/// The same as a path has them.
+#[derive(Deserialize)]
+struct Segments {
+    topic: String,
+    channel: Option<String>,
+}
+
+impl From<Segments> for Names {
+    fn from(Segments { topic, channel }: Segments) -> Self {
+        let name = |segment: String| name_in(&segment).to_owned();
+        Self { topic: name(topic), channel: channel.map(name) }
+    }
+}
+
+impl Names {
+    /// The topic and the channel, for a route that has both.
+    pub(super) fn both(self) -> (String, String) {
+        (self.topic, self.channel.unwrap_or_default())
+    }
 }
 
 /// `POST /api/topics/<topic>[/<channel>]`

@@ -36,6 +36,8 @@ pub(super) struct Change<'a> {
     pub(super) more: &'a str,
     /// The message, or the policies.
     pub(super) body: &'a str,
+    /// Whether a new channel must exist on a node at once, so that the list of channels has it.
+    pub(super) needs_node: bool,
 }
 
 /// The servers that have made a change, and those that failed.
@@ -49,6 +51,8 @@ pub(super) struct Report {
     pub(super) later: Vec<Unanswered>,
     /// What the change has done to messages, on all servers together.
     pub(super) counts: SeekDocument,
+    /// The ids of the jobs that a retry or a cancellation has counted, unless they are too many.
+    pub(super) counted_ids: Option<String>,
 }
 
 /// The policy `once` knew the message of the form, so it was not stored.
@@ -104,7 +108,7 @@ impl Report {
 impl<'a> Change<'a> {
     /// A change of a topic, or of one of its channels.
     pub(super) const fn of(action: Action, topic: &'a str, channel: Option<&'a str>) -> Self {
-        Self { action, topic, channel, node: None, to: None, more: "", body: "" }
+        Self { action, topic, channel, node: None, to: None, more: "", body: "", needs_node: false }
     }
 
     /// Checks the names of the topic and the channel, and the new place of a channel.
@@ -237,7 +241,7 @@ impl<'a> Change<'a> {
         if self.channel.is_none() || targets.members.is_empty() {
             return true;
         }
-        !is_known && !targets.members.iter().any(Member::is_down)
+        !self.needs_node && !is_known && !targets.members.iter().any(Member::is_down)
     }
 
     /// Gives the lookups the names of a new queue.

@@ -4,12 +4,13 @@ use axum::body::Body;
 use axum::extract::Path;
 use axum::response::Response;
 use grapevine_admin::pages::{self, Action, Draft, Filter};
+use grapevine_admin::words::segment;
 use grapevine_auth::http_auth::lead_to;
 use grapevine_config::check_new_policies;
 use grapevine_http::{ApiError, Query, SingleValued, read_body};
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_remote::policy_effects::{Effects, depths};
-use grapevine_remote::servers::{escaped, query_of};
+use grapevine_remote::servers::query_of;
 use http::StatusCode;
 
 use super::advice::advice_on;
@@ -46,7 +47,7 @@ impl<'a> Form<'a> {
         let action = action.filter(|action| allowed.contains(action));
         let action = action.ok_or(ApiError::bad_request("INVALID_ACTION"))?;
         let single_valued = match action {
-            Action::Return | Action::Drop => SingleValued::AllBut(&["id"]),
+            Action::Return | Action::Drop => SingleValued::AllBut(&["id", "ticked"]),
             _ => SingleValued::ALL,
         };
         if single_valued.repeated_in(&fields).is_some() {
@@ -73,7 +74,9 @@ impl<'a> Form<'a> {
         let report = visit.admin.change(&visit.caller, &change).await?;
         let later = report.later.len() as u64;
         if report.failed.is_empty() {
-            let mut to = format!("{}{back}?done={}", visit.admin.options.base_path, action.name());
+            let base = &visit.admin.options.base_path;
+            let mark = if back.contains('?') { '&' } else { '?' };
+            let mut to = format!("{base}{back}{mark}done={}", action.name());
             let SeekDocument { again, dropped, waiting, .. } = report.counts;
             let counts = [("again", again), ("dropped", dropped), ("waiting", waiting)];
             for (name, count) in counts.into_iter().chain([("later", later)]) {
@@ -101,19 +104,27 @@ impl<'a> Form<'a> {
 
     /// Returns or drops the dead letters that the form selects.
     async fn letters(&self, topic: &str, channel: &str, back: &str) -> Answer {
-        let ids = Vec::from_iter(self.fields.all("id").filter(|id| !id.is_empty()));
+        let filter = ["reason", "contains", "id"].map(|name| (name, self.field(name)));
+        let ticked = self.fields.all("ticked").map(|both| both.split_once(' '));
+        let (mut ids, shown): (Vec<_>, Vec<_>) = ticked.flatten().unzip();
         match (self.field("only"), &ids[..], self.action) {
             ("ticked", [], _) => return Err(ApiError::bad_request("NONE_TICKED").into()),
             ("ticked", ids, Action::Drop) => {
-                let page = pages::drop_letters(&self.visit.frame(&[]).await, topic, channel, ids);
+                let frame = self.visit.frame(&[]).await;
+                let page = pages::drop_letters(&frame, [topic, channel], (ids, &shown), &filter);
                 return Ok(html(StatusCode::OK, page));
             }
-            _ => {}
+            ("ticked", ..) => {}
+            _ if !self.field("letters").is_empty() => ids.push(self.field("letters")),
+            _ => ids.extend(self.fields.all("id").filter(|id| !id.is_empty())),
         }
-        let [reason, contains] = ["reason", "contains"].map(|name| (name, self.field(name)));
-        let more = &query_of(&[reason, contains, ("id", &ids.join(","))]);
+        let [reason, contains, _] = filter;
+        let until = ("until", self.field("until"));
+        let more = &query_of(&[reason, contains, until, ("id", &ids.join(","))]);
         let change = Change { more, ..Change::of(self.action, topic, Some(channel)) };
-        self.make(change, &format!("{back}/dead")).await
+        let search = query_of(&filter);
+        let mark = if search.is_empty() { "" } else { "?" };
+        self.make(change, &format!("{back}/dead{mark}{search}")).await
     }
 
     /// Retries or cancels the jobs that the form selects, or counts them.
@@ -121,14 +132,20 @@ impl<'a> Form<'a> {
         let filter = Filter { contains: self.field("contains"), id: self.field("id"), kind: "" };
         let more = &query_of(&[("contains", filter.contains), ("id", filter.id)]);
         let change = Change { more, ..Change::of(self.action, topic, Some(channel)) };
-        if self.field("preview").is_empty() {
+        let is_confirmed = self.field("preview").is_empty();
+        let counted = self.field("counted").parse::<u64>().ok();
+        if is_confirmed && counted.is_none() {
             return self.make(change, back).await;
         }
         change.check()?;
         let found = change.change_jobs(&self.visit.admin.upstreams, true).await?;
+        // They were too many to name them, so the question is repeated if more have come.
+        if is_confirmed && Some(found.counts.again + found.counts.dropped) <= counted {
+            return self.make(change, back).await;
+        }
         let frame = self.visit.frame(&found.failed).await;
-        let page =
-            pages::change_jobs(&frame, self.action, [topic, channel], &filter, &found.counts);
+        let counted = (&found.counts, found.counted_ids.as_deref());
+        let page = pages::change_jobs(&frame, self.action, [topic, channel], &filter, counted);
         Ok(html(StatusCode::OK, page))
     }
 
@@ -180,8 +197,8 @@ pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) ->
             let action = form.action;
             let back = match (of_path, action) {
                 (None, Delete) => "/".to_owned(),
-                (None, _) | (_, Delete) => format!("/topics/{}", escaped(topic)),
-                (Some(channel), _) => format!("/topics/{}/{}", escaped(topic), escaped(channel)),
+                (None, _) | (_, Delete) => format!("/topics/{}", segment(topic)),
+                (Some(channel), _) => format!("/topics/{}/{}", segment(topic), segment(channel)),
             };
             let channel = of_path.or(form.fields.first("channel").filter(|_| action == Create));
             let to = form.fields.first("to").filter(|_| action == Seek);
@@ -210,7 +227,7 @@ pub(super) async fn node(Path(node): Path<String>, visit: Visit, body: Body) -> 
                 Change { node: Some(&node), ..Change::of(form.action, form.field("topic"), None) };
             match form.action {
                 Forget => form.make(change, "/nodes").await,
-                _ => form.make(change, &format!("/nodes/{}", escaped(&node))).await,
+                _ => form.make(change, &format!("/nodes/{}", segment(&node))).await,
             }
         })
         .await
@@ -224,7 +241,8 @@ pub(super) async fn create(visit: Visit, body: Body) -> Response {
             let topic = form.field("topic");
             let channel = Some(form.field("channel"));
             let change = Change::of(form.action, topic, channel.filter(|name| !name.is_empty()));
-            form.make(change, &format!("/topics/{}", escaped(topic))).await
+            let change = Change { needs_node: true, ..change };
+            form.make(change, &format!("/topics/{}", segment(topic))).await
         })
         .await
 }
@@ -257,17 +275,24 @@ pub(super) async fn policies(visit: Visit, body: Body) -> Response {
                         let (depths, _) = depths(&visit.admin.upstreams.servers, &nodes).await;
                         risk = Effects::of(&newest.text, &text, &depths).risk();
                     }
-                    let Some(risk) = risk else {
+                    if let Some(risk) = risk {
+                        warned_of = Some(checksum.as_str());
+                        let uncounted = visit.frame(&found.missing).await.uncounted(None);
+                        let warning = uncounted.map(|text| text + " ").unwrap_or_default();
+                        let why =
+                            format!("Not saved yet: {risk}. {warning}Save again to allow that.");
+                        (StatusCode::OK, why)
+                    } else {
                         let body = if is_removal { "" } else { &text };
                         let change =
                             Change { node: Some(node), body, ..Change::of(form.action, "", None) };
-                        return form.make(change, "/policies").await;
-                    };
-                    warned_of = Some(checksum.as_str());
-                    let uncounted = visit.frame(&found.missing).await.uncounted(None);
-                    let warning = uncounted.map(|text| text + " ").unwrap_or_default();
-                    let why = format!("Not saved yet: {risk}. {warning}Save again to allow that.");
-                    (StatusCode::OK, why)
+                        match form.make(change, "/policies").await {
+                            Ok(page) => return Ok(page),
+                            Err(failure) => {
+                                (failure.status(), format!("Not saved: {}", failure.message()))
+                            }
+                        }
+                    }
                 }
             };
             let frame = visit.frame(&found.missing).await;

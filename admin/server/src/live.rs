@@ -12,7 +12,7 @@ use grapevine_http::{Events, Presence, plain};
 use grapevine_net::task;
 use http::StatusCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::polls::Poll;
 use super::subject::Subject;
@@ -27,6 +27,13 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// Slow servers are asked less often: requests are this many answer times apart, or more.
 const REST: u32 = 5;
 
+/// But the rest ends after this time. An answer that takes longer has waited for a silent node, and
+/// the news of that one must not wait.
+const REST_MAX: Duration = Duration::from_secs(3);
+
+/// Time between two signs of life. By their absence, a page notices that this server is gone.
+const ALIVE_PERIOD: Duration = Duration::from_secs(1);
+
 /// Maximum duration of a stream. The browser then asks again, and its permissions are checked.
 const STREAM_MAX: Duration = Duration::from_secs(600);
 
@@ -35,6 +42,12 @@ const PAGE: &str = "page";
 
 /// The event with the reason why there is no page.
 const FAILURE: &str = "failure";
+
+/// The event in place of a page that has not changed.
+const SAME: &str = "same";
+
+/// The sign of life.
+const ALIVE: &str = "alive";
 
 /// Limits the number of open pages that get updates.
 #[derive(Clone, Debug)]
@@ -58,32 +71,39 @@ pub(super) fn stream(visit: Visit, subject: Subject, client: Presence) -> Respon
 }
 
 async fn serve(visit: Visit, subject: Subject, events: Events, _place: OwnedSemaphorePermit) {
+    let stay_alive = async {
+        // A browser ignores an event without data.
+        while events.send(ALIVE, ALIVE).await {
+            sleep(ALIVE_PERIOD).await;
+        }
+    };
+    tokio::select! {
+        () = send_pages(&visit, &subject, &events) => {}
+        () = stay_alive => {}
+        () = events.gone() => {}
+    }
+}
+
+async fn send_pages(visit: &Visit, subject: &Subject, events: &Events) {
     let until = Instant::now() + STREAM_MAX;
     let mut shown = String::new();
     // After a change of the auth file, the browser must ask again too.
     while Instant::now() < until && !visit.caller.visitor.as_ref().is_some_and(Visitor::is_outdated)
     {
-        let (poll, frame) = tokio::select! {
-            seen = visit.poll(&subject) => seen,
-            () = events.gone() => return,
-        };
-        let (event, text) = shown_of(&visit, &poll, frame);
-        // An unchanged page is not sent again.
-        let is_there = match text == shown {
-            true => events.beat().await,
+        let (poll, frame) = visit.poll(subject).await;
+        let (event, text) = shown_of(visit, &poll, frame);
+        let is_there = match event == PAGE && text == shown {
+            true => events.send(SAME, SAME).await,
             false => events.send(event, &text).await,
         };
         if !is_there {
             return;
         }
         shown = text;
-        let next = poll.asked + PERIOD.max(poll.took * REST);
+        let next = poll.asked + PERIOD.max((poll.took * REST).min(poll.took + REST_MAX));
         // The next poll adds to `recent`, which is copied if this poll still holds it.
         drop(poll);
-        tokio::select! {
-            () = sleep_until(next) => {}
-            () = events.gone() => return,
-        }
+        sleep_until(next).await;
     }
 }
 

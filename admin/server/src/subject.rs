@@ -6,13 +6,14 @@ use std::sync::Arc;
 use grapevine_admin::SortOrder;
 use grapevine_admin::health::{Health, MissingNodes, Queue, Selection, SurveyedNode, channel_rows};
 use grapevine_admin::history::{Request, Scope, Span};
-use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
+use grapevine_admin::pages::{ChannelPage, Content, LookupPage, TopicList, TopicPage, Wanted};
 use grapevine_admin::sums::{
-    self, ClientRow, Cluster, HostStats, LookupAnswers, MetricSource, TopicRow,
+    self, ClientRow, Cluster, HostStats, LookupAnswers, MetricSource, Sides, TopicRow,
 };
+use grapevine_admin::words::segment;
 use grapevine_clock::wall_ns;
 use grapevine_http::ApiError;
-use grapevine_protocol::documents::StatsTotals;
+use grapevine_protocol::documents::{Member, StatsTotals};
 use grapevine_remote::fan_out::{Timeout, spread};
 use grapevine_remote::lookups;
 use grapevine_remote::servers::{Unanswered, escaped};
@@ -92,9 +93,9 @@ impl Subject {
     pub(super) fn json(&self) -> Option<String> {
         Some(match self {
             Self::Topics(_) => "/api/topics".to_owned(),
-            Self::Topic(name) => format!("/api/topics/{}", escaped(name)),
+            Self::Topic(name) => format!("/api/topics/{}", segment(name)),
             Self::Channel(topic, name) => {
-                format!("/api/topics/{}/{}", escaped(topic), escaped(name))
+                format!("/api/topics/{}/{}", segment(topic), segment(name))
             }
             Self::Channels { search, sort } => {
                 format!("/api/channels?q={}&sort={}", escaped(search), escaped(sort.as_str()))
@@ -149,9 +150,10 @@ impl Subject {
             Self::Lookup => {
                 let lookups = admin.upstreams.lookups().to_vec();
                 let is_gossip = admin.upstreams.gossip.is_some();
-                let found = admin.inactive_topics(Timeout::Page).await?;
-                let content = |inactive| Content::Lookup { lookups, is_gossip, inactive };
-                Ok(Found::plain(found.map(content)))
+                let (found, sides) =
+                    tokio::join!(admin.inactive_topics(Timeout::Page), admin.sides());
+                let page = |inactive| LookupPage { lookups, is_gossip, inactive, sides };
+                Ok(Found::plain(found?.map(page).map(Content::Lookup)))
             }
         }
     }
@@ -238,7 +240,8 @@ impl Admin {
         Ok(Found::new(found.map(page), nodes))
     }
 
-    async fn lookup_answers(&self, topic: &str) -> LookupAnswers {
+    /// The members whose lookups are compared.
+    async fn compared_members(&self) -> Vec<Member> {
         let mut members = self.upstreams.members(Timeout::Page).await;
         if members.len() > LOOKUPS_MAX {
             // A member that is down here may run beyond a partition, and have another answer.
@@ -246,6 +249,15 @@ impl Admin {
             members = spread(down, LOOKUPS_MAX / 2);
             members.extend(spread(up, LOOKUPS_MAX - members.len()));
         }
+        members
+    }
+
+    async fn sides(&self) -> Sides {
+        lookups::sides(&self.upstreams.servers, &self.compared_members().await, Timeout::Page).await
+    }
+
+    async fn lookup_answers(&self, topic: &str) -> LookupAnswers {
+        let members = self.compared_members().await;
         let servers = &self.upstreams.servers;
         lookups::compare(servers, &members, topic, LookupAnswers::default(), Timeout::Page).await
     }
@@ -279,7 +291,7 @@ impl Admin {
     }
 
     /// The channels of a topic whose name lookups know, if that `is_needed`.
-    async fn known_channels(&self, topic: &str, is_needed: bool) -> Option<Vec<String>> {
+    pub(super) async fn known_channels(&self, topic: &str, is_needed: bool) -> Option<Vec<String>> {
         if !is_needed || self.upstreams.has_only_nodes() {
             return None;
         }

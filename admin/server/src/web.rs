@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
 use grapevine_admin::history::{Request, Scope};
-use grapevine_admin::pages::{self, Action, Filter, Frame, Wanted};
+use grapevine_admin::pages::{self, Action, Content, Filter, Frame, Wanted};
 use grapevine_http::{ApiError, EVENT_STREAM, Presence, Query, forwarded_prefix, plain};
 use grapevine_protocol::documents::{LetterKey, SeekDocument};
 use grapevine_remote::fan_out::Timeout;
@@ -80,7 +80,12 @@ impl Visit {
         let silent = missing.clone().map(|it| it.address.clone()).collect();
         let missing = missing.map(ToString::to_string).collect();
         let recent = Arc::clone(&poll.recent);
-        (poll, Frame { missing, silent, recent, timeline, json: subject.json(), ..frame })
+        let json = match poll.found.iter().next().map(|found| &found.content) {
+            // Only the other nodes know anything about one that does not answer.
+            Some(Content::Node { own: None, .. }) => Subject::Nodes.json(),
+            _ => subject.json(),
+        };
+        (poll, Frame { missing, silent, recent, timeline, json, ..frame })
     }
 
     /// What a page has around its content.
@@ -206,12 +211,13 @@ pub(super) async fn history(visit: Visit) -> Response {
 }
 
 /// `GET /topics/<topic>`
-pub(super) async fn topic(Path(name): Path<String>, visit: Visit) -> Response {
-    show(visit, Subject::Topic(name)).await
+pub(super) async fn topic(Path(names): Path<Names>, visit: Visit) -> Response {
+    show(visit, Subject::Topic(names.topic)).await
 }
 
 /// `GET /topics/<topic>/<channel>`
-pub(super) async fn channel(Path((topic, name)): Path<(String, String)>, visit: Visit) -> Response {
+pub(super) async fn channel(Path(names): Path<Names>, visit: Visit) -> Response {
+    let (topic, name) = names.both();
     show(visit, Subject::Channel(topic, name)).await
 }
 
@@ -262,7 +268,8 @@ pub(super) async fn node(Path(address): Path<String>, visit: Visit) -> Response 
 }
 
 /// `GET /topics/<topic>/<channel>/dead`, for those who may change things.
-pub(super) async fn letters(Path((topic, name)): Path<(String, String)>, visit: Visit) -> Response {
+pub(super) async fn letters(Path(names): Path<Names>, visit: Visit) -> Response {
+    let (topic, name) = names.both();
     visit
         .page(async {
             visit.check_reader()?;
@@ -273,7 +280,10 @@ pub(super) async fn letters(Path((topic, name)): Path<(String, String)>, visit: 
             let before = visit.query.first("before").and_then(LetterKey::parse);
             let found = upstreams.letters(&hosts.value, &query, before).await.after(hosts.missing);
             let frame = visit.frame(&found.missing).await;
-            let page = pages::letters(&frame, &topic, &name, &found.value, &filter, before);
+            let known = visit.admin.known_channels(&topic, true).await;
+            let is_deleted = known.is_some_and(|channels| !channels.contains(&name));
+            let page =
+                pages::letters(&frame, &topic, &name, &found.value, &filter, before, is_deleted);
             Ok(html(StatusCode::OK, page))
         })
         .await

@@ -93,8 +93,8 @@ impl Queue {
         Some(match column {
             "waiting" => self.waiting,
             "oldest" => self.oldest_due,
-            "in_per_second" => (self.rate_in * 1e3) as u64,
-            "out_per_second" => (self.rate_out * 1e3) as u64,
+            "in_per_second" | "published/s" => (self.rate_in * 1e3) as u64,
+            "out_per_second" | "finished/s" => (self.rate_out * 1e3) as u64,
             "empty_in" => self.time_to_empty().unwrap_or(u64::MAX),
             "in_flight" => self.in_flight,
             "deferred" => self.deferred,
@@ -126,6 +126,9 @@ pub struct ChannelRow {
     pub queue: Queue,
     /// Its worst trouble at any node.
     pub trouble: Option<Kind>,
+    /// Whether any node has reported the queue itself, and not only its dead letters.
+    #[serde(skip)]
+    pub exists: bool,
 }
 
 /// Sums the queues of several reports, and sorts them as [`Selection::List`] says.
@@ -138,6 +141,7 @@ pub fn channel_rows<'a>(
         let row = rows.entry((&queue.topic, &queue.channel)).or_default();
         let worst = queue.troubles().chain(row.trouble);
         row.trouble = worst.min_by_key(|kind| (kind.level(), *kind));
+        row.exists |= queue.dead == 0;
         match queue.dead {
             0 => row.queue.add(queue),
             dead => row.queue.dead += dead, // their age is not that of waiting messages

@@ -13,7 +13,7 @@ const LOOKUP_TIME_MAX: u64 = 90;
 pub(super) struct Consumers<'a> {
     /// The nodes with consumers, by `topic/channel`.
     nodes: BTreeMap<&'a str, BTreeSet<&'a String>>,
-    /// Whether a node has not answered, or has more channels with consumers than its report names.
+    /// Whether a node is away or silent, or has more channels with consumers than its report names.
     is_incomplete: bool,
     gateway: Option<&'a String>,
 }
@@ -28,8 +28,10 @@ impl<'a> Consumers<'a> {
             }
         }
         let is_incomplete = heard.iter().any(|one| match one.report() {
-            Some(report) => report.consumed.len() >= Report::CONSUMED_MAX,
-            None => !one.is_down && one.answer.is_some(),
+            Some(report) => {
+                report.consumed.len() >= Report::CONSUMED_MAX || !report.absent.is_empty()
+            }
+            None => one.answer.is_some() || one.is_unknown,
         });
         let gateways = reported.map(|(_, report)| &report.gateway).filter(|it| !it.is_empty());
         Self { nodes, is_incomplete, gateway: gateways.min() }

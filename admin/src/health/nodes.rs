@@ -7,8 +7,8 @@ use serde::Serialize;
 use super::silent::{self, Circumstances, SilentNode};
 use super::stops::Stops;
 use super::{
-    Backlog, Denial, Disk, Kind, KnownBacklog, Level, Report, Resources, Trouble, few_names,
-    most_named,
+    Denial, Disk, Kind, KnownBacklog, LastQueues, Level, Report, ReportedBacklog, Resources,
+    Trouble, few_names, most_named,
 };
 use crate::sums::NodeRow;
 use crate::words::{Clock, bracketed, lasted, sentence};
@@ -141,6 +141,9 @@ pub struct NodeHealth {
     /// Its messages. Without a report, what it has last told another node, less the messages that
     /// have failed over since. `None`: unknown.
     pub backlog: Option<KnownBacklog>,
+    /// The queues of that last report, if it is down.
+    #[serde(skip_serializing_if = "LastQueues::is_empty")]
+    pub last_queues: LastQueues,
     /// The disk space for its messages.
     pub disk: Option<Disk>,
     /// What its process uses.
@@ -178,8 +181,8 @@ fn name<S: serde::Serializer>(row: &NodeRow, to: S) -> Result<S::Ok, S::Error> {
 struct IndirectReports<'a> {
     /// For how many seconds a member is down.
     down: BTreeMap<&'a str, Option<u64>>,
-    /// Its newest backlog, with the age of that report in milliseconds.
-    backlogs: BTreeMap<&'a str, (u64, Backlog)>,
+    /// Its newest backlog.
+    backlogs: BTreeMap<&'a str, &'a ReportedBacklog>,
 }
 
 impl<'a> IndirectReports<'a> {
@@ -191,9 +194,8 @@ impl<'a> IndirectReports<'a> {
                 *seconds = down.seconds.max(*seconds);
             }
             for reported in &report.neighbours {
-                let said = (reported.milliseconds, reported.backlog);
-                let known = all.backlogs.entry(&reported.node).or_insert(said);
-                *known = std::cmp::min_by_key(*known, said, |(age, _)| *age);
+                let known = all.backlogs.entry(&reported.node).or_insert(reported);
+                *known = std::cmp::min_by_key(*known, reported, |it| it.milliseconds);
             }
         }
         all
@@ -302,14 +304,12 @@ fn node(
         None if state == NodeState::Lookup => "It stores no messages.".to_owned(),
         None => Vec::from_iter(said.map(|it| sentence(&it.text))).join(" "),
     };
+    let last = reports.backlogs.get(&*one.id).filter(|_| report.is_none());
     let backlog = match report {
         // It has not counted the topics that it still has to load.
         Some(it) if it.says(Kind::Starting) => None,
         Some(it) => Some(KnownBacklog::new(it.backlog, None)),
-        None => reports
-            .backlogs
-            .get(&*one.id)
-            .map(|(milliseconds, last)| KnownBacklog::new(*last, Some(milliseconds / 1_000))),
+        None => last.map(|it| KnownBacklog::new(it.backlog, Some(it.milliseconds / 1_000))),
     };
     let uptime = |it: &Report| (clock.seconds() + one.ahead).saturating_sub(it.start_time).max(0);
     NodeHealth {
@@ -320,6 +320,7 @@ fn node(
         is_draining: report.is_some_and(|it| it.says(Kind::Draining)),
         uptime: report.map(|it| uptime(it).unsigned_abs()),
         backlog,
+        last_queues: last.map(|it| it.queues.clone()).unwrap_or_default(),
         disk: report.and_then(|it| it.disk),
         resources: report.and_then(|it| it.resources),
     }

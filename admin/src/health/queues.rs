@@ -168,10 +168,8 @@ pub(super) fn judge(heard: &[SurveyedNode], clock: &Clock) -> Vec<Trouble> {
             let in_cluster = |kind| match kind {
                 // A consumer that is busy at another node may have no credit left for this one.
                 Kind::NotAsking if long_jobs.contains(&queue.name()) => None,
-                // A stock nsqd is no member, and does not say how long its messages have waited.
-                Kind::NoConsumer if !node.id.is_empty() && consumers.are_about_to_find(queue) => {
-                    Some(Kind::AwaitsPoll)
-                }
+                // A stock nsqd does not say how long its messages have waited, so it stays at this.
+                Kind::NoConsumer if consumers.are_about_to_find(queue) => Some(Kind::AwaitsPoll),
                 _ => Some(kind),
             };
             for kind in queue.troubles().filter_map(in_cluster) {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use grapevine_protocol::documents::StatsDocument;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, Protection, Stop};
+use super::{Kind, LastQueues, Protection, Stop};
 
 /// The report of a node.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -176,6 +176,9 @@ pub struct ReportedBacklog {
     pub backlog: Backlog,
     /// How long ago.
     pub milliseconds: u64,
+    /// Its queues, if it is down.
+    #[serde(skip_serializing_if = "LastQueues::is_empty")]
+    pub queues: LastQueues,
 }
 
 /// What a node knows about the home of one of its topics.

@@ -88,7 +88,10 @@ fn of_one(one: &SilentNode<'_>, given: &Circumstances<'_>) -> Trouble {
     };
     let trouble =
         Trouble::of_nodes(one.kind(), vec![name.clone()], format!("{name} {what}.{backlog}"));
-    Trouble { messages: one.node.backlog.map_or(0, |last| last.only_here), ..trouble }
+    let messages = one.node.backlog.map_or(0, |last| last.only_here);
+    // One node may be a whole side.
+    let may_be_partition = one.may_be_cut_off && one.kind() == Kind::Down;
+    Trouble { messages, may_be_partition, ..trouble }
 }
 
 /// The sentences about the last report of one node.

@@ -175,7 +175,12 @@ fn a_dead_node_is_named_with_what_it_has_last_reported() {
     for (one, (milliseconds, unfinished)) in heard.iter_mut().zip([(900, 9_000), (100, 5_108)]) {
         let backlog = Backlog { unfinished, only_here: unfinished - 7 };
         let Some(Ok(report)) = &mut one.answer else { panic!("a report") };
-        report.neighbours.push(ReportedBacklog { node: "c".to_owned(), backlog, milliseconds });
+        report.neighbours.push(ReportedBacklog {
+            node: "c".to_owned(),
+            backlog,
+            milliseconds,
+            ..Default::default()
+        });
     }
     let text = "c has been down since 07:57 UTC. According to its last report, 0 s ago, 5,101 \
         messages are stored only there, and cannot be delivered meanwhile. Its other 7 messages \
@@ -195,7 +200,12 @@ fn the_messages_of_a_dead_node_are_not_called_safe_while_another_node_is_missing
     let report = Report {
         down: vec![Down { node: "c".to_owned(), seconds: None }],
         absent: vec![Absent { node: "stopped".to_owned(), ..Absent::default() }],
-        neighbours: vec![ReportedBacklog { node: "c".to_owned(), backlog, milliseconds: 1 }],
+        neighbours: vec![ReportedBacklog {
+            node: "c".to_owned(),
+            backlog,
+            milliseconds: 1,
+            ..Default::default()
+        }],
         protection: Some(Protection::default()),
         ..Report::default()
     };

@@ -28,8 +28,8 @@ pub(super) fn body(text: &str, encoding: &str, bytes: u64, id: &str, filter: &Fi
     }
 }
 
-/// A JSON object or array with a line for each value. Only blanks change: a parser would round
-/// large numbers and drop repeated keys.
+/// A JSON object or array with a line for each value. Each line is a piece of the body, so that a
+/// search finds it. A parser would also round large numbers and drop repeated keys.
 fn laid_out(text: &str) -> Option<String> {
     let is_nested = text.trim_start().starts_with(['{', '[']);
     serde_json::from_str::<serde::de::IgnoredAny>(text).ok().filter(|_| is_nested)?;
@@ -43,7 +43,9 @@ fn laid_out(text: &str) -> Option<String> {
             is_text = is_escaped || next != '"';
             is_escaped = !is_escaped && next == '\\';
         } else if next.is_whitespace() {
-            continue;
+            if last != ':' || next != ' ' {
+                continue;
+            }
         } else {
             let has_opened = matches!(last, '{' | '[');
             let closes = matches!(next, '}' | ']');
@@ -51,8 +53,6 @@ fn laid_out(text: &str) -> Option<String> {
             if has_opened != closes || last == ',' {
                 out.push('\n');
                 out.push_str(&"  ".repeat(depth.min(DEPTH_MAX)));
-            } else if last == ':' {
-                out.push(' ');
             }
             is_text = next == '"';
             last = next;
@@ -68,10 +68,10 @@ mod tests {
 
     #[test]
     fn json_gets_lines_and_keeps_its_values() {
-        let text = r#" {"id":12345678901234567890123, "a":[1,{}],"s":"x,\"{ :"}"#;
+        let text = r#" {"id": 12345678901234567890123, "a":[1,{}],"s":"x,\"{ :"}"#;
         let lines =
-            ["{", r#"  "id": 12345678901234567890123,"#, r#"  "a": ["#, "    1,", "    {}", "  ],"];
-        let wanted = format!("{}\n  {}\n}}", lines.join("\n"), r#""s": "x,\"{ :""#);
+            ["{", r#"  "id": 12345678901234567890123,"#, r#"  "a":["#, "    1,", "    {}", "  ],"];
+        let wanted = format!("{}\n  {}\n}}", lines.join("\n"), r#""s":"x,\"{ :""#);
         assert_eq!(laid_out(text), Some(wanted));
         assert_eq!([laid_out("{cut"), laid_out("42"), laid_out("]")], [None, None, None]);
     }

@@ -60,6 +60,7 @@ pub(super) fn moving(sums: &ChannelSums) -> Vec<(Key, i64)> {
 
 pub(super) fn channel(frame: &Frame, page: &ChannelPage, wanted: &Wanted) -> String {
     let ChannelPage { topic, name, .. } = page;
+    let dead = page.queue.as_ref().map_or(0, |queue| queue.dead);
     let body = html! {
         (frame.trail(&[topic]))
         @match &page.sums {
@@ -68,6 +69,13 @@ pub(super) fn channel(frame: &Frame, page: &ChannelPage, wanted: &Wanted) -> Str
                 h1 { (name) }
                 (frame.left_out(Some(topic)))
                 p { "None of the other nodes has this channel." }
+            }
+            None if dead > 0 && !page.is_known => {
+                h1 { (name) }
+                p { "This channel was deleted, and has left "
+                    a href=(frame.link(&["topics", topic, name, "dead"])) {
+                        (counted(dead, "dead letter"))
+                    } "." }
             }
             None if page.is_known => {
                 h1 { (name) }
@@ -126,9 +134,13 @@ fn actions(frame: &Frame, sums: &ChannelSums, dead: u64) -> Html {
         count(sums.in_flight_count),
         count(sums.deferred_count)
     );
+    let letters = match dead {
+        0 => String::new(),
+        _ => format!(" It leaves {} to be returned or dropped.", counted(dead, "dead letter")),
+    };
     let deleted = format!(
-        "Deletes {name} with {} on every node, and disconnects {}. A consumer that reconnects \
-         creates the channel again. This cannot be undone.",
+        "Deletes {name} with {} on every node, and disconnects {}.{letters} A consumer that \
+         reconnects creates the channel again. This cannot be undone.",
         counted(sums.depth + sums.in_flight_count + sums.deferred_count, "message"),
         counted(sums.client_count, "connection"),
     );

@@ -47,6 +47,7 @@ pub(super) fn channels(
     ];
     columns.extend(FLOW);
     columns.extend(["In flight", "Deferred", "Connections", "Dead letters"].map(number));
+    let is_whole = !is_truncated && frame.silent.is_empty() && frame.missing_nodes(None).is_empty();
     let body = html! {
         h1 {
             @if is_truncated { "More than " } (headline(rows.len(), "channel"))
@@ -57,7 +58,7 @@ pub(super) fn channels(
             p { "A channel is created when a consumer subscribes to a topic. Each channel receives \
                 every message of the topic." }
         } @else {
-            @let drawn = wanted.part(rows).iter().map(|it| row(frame, it));
+            @let drawn = wanted.part(rows).iter().map(|it| row(frame, it, is_whole));
             (wanted.found("channel", &columns, rows.len(), drawn))
         }
         @if is_truncated {
@@ -68,7 +69,8 @@ pub(super) fn channels(
     frame.page(Tab::Channels, About::Nothing, "Channels", &body)
 }
 
-fn row(frame: &Frame, ChannelRow { queue, trouble }: &ChannelRow) -> Html {
+/// `is_whole`: all nodes have reported all their queues.
+fn row(frame: &Frame, ChannelRow { queue, trouble, exists }: &ChannelRow, is_whole: bool) -> Html {
     let path = ["topics", &queue.topic, &queue.channel];
     let path = if queue.channel.is_empty() { &path[..2] } else { &path };
     html! { tr data-row=(queue.name()) {
@@ -77,6 +79,7 @@ fn row(frame: &Frame, ChannelRow { queue, trouble }: &ChannelRow) -> Html {
                 (queue.topic) @if !queue.channel.is_empty() { "/" wbr; (queue.channel) }
             }
             (paused(queue.paused)) (tag(*trouble))
+            @if is_whole && !exists { " " span class="tag" { "deleted" } }
         }
         (numbers([count(queue.waiting)]))
         (numbers(flow(queue)))

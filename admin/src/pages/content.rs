@@ -6,6 +6,7 @@ use grapevine_protocol::documents::StatsTotals;
 
 use super::frame::Frame;
 use super::list::Wanted;
+use super::lookup::LookupPage;
 use super::{
     ChannelPage, TopicPage, channel, channels, cluster, counter, history, lookup, node, nodes,
     overview, replicas, topic, topics,
@@ -58,14 +59,7 @@ pub enum Content {
         nodes: usize,
     },
     /// Lookups, and topics without a node.
-    Lookup {
-        /// `host:port` of each lookup; empty if the nodes were named instead.
-        lookups: Vec<String>,
-        /// Whether a node shows the page. It needs no lookups.
-        is_gossip: bool,
-        /// Topics that no node has.
-        inactive: Vec<String>,
-    },
+    Lookup(LookupPage),
 }
 
 /// One page of the list of topics.
@@ -101,9 +95,7 @@ impl Content {
             Self::Replicas(found) => replicas::replicas(frame, found, wanted),
             Self::History(timeline) => history::of_cluster(frame, timeline, wanted),
             Self::Counter { totals, nodes } => counter::counter(frame, totals.as_ref(), *nodes),
-            Self::Lookup { lookups, is_gossip, inactive } => {
-                lookup::lookup(frame, lookups, *is_gossip, inactive, wanted)
-            }
+            Self::Lookup(page) => lookup::lookup(frame, page, wanted),
         }
     }
 

@@ -13,7 +13,7 @@ use super::troubles::About;
 use crate::health::Health;
 use crate::history::Timeline;
 use crate::sums::Recent;
-use crate::words::{Clock, counted, escaped};
+use crate::words::{Clock, counted, segment};
 
 /// Most servers that are named because they did not answer; more are only counted.
 const MISSING_MAX: usize = 10;
@@ -68,7 +68,7 @@ pub(super) enum Tab {
 impl Frame {
     /// An address below the base path. Each part is one segment.
     pub(super) fn link(&self, parts: &[&str]) -> String {
-        let parts = parts.iter().map(|part| format!("/{}", escaped(part)));
+        let parts = parts.iter().map(|part| format!("/{}", segment(part)));
         format!("{}{}", self.base, parts.collect::<String>())
     }
 
@@ -119,7 +119,10 @@ impl Frame {
         let body = html! { div { (self.troubles(about)) (self.missing()) } (body) };
         match self.is_refresh {
             true => body.into_string(),
-            false => self.any_page(Some(tab), title, &html! { div id="live" { (body) } }),
+            false => {
+                let age = html! { p id="age" class="notice bad" role="status" hidden {} };
+                self.any_page(Some(tab), title, &html! { (age) div id="live" { (body) } })
+            }
         }
     }
 

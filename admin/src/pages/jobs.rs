@@ -29,12 +29,13 @@ pub(super) fn buttons(to: &str, filter: &Filter<'_>) -> Html {
 }
 
 /// The question before jobs are retried or cancelled. The running ones are in `counts.waiting`.
+/// `ids` names the others, unless they are too many.
 pub fn change_jobs(
     frame: &Frame,
     action: Action,
     [topic, channel]: [&str; 2],
     filter: &Filter<'_>,
-    counts: &SeekDocument,
+    (counts, ids): (&SeekDocument, Option<&str>),
 ) -> String {
     let to = &frame.link(&["topics", topic, channel]);
     let (verb, consequence) = match action {
@@ -47,7 +48,13 @@ pub fn change_jobs(
         0 => format!("{topic} / {channel} has no such jobs"),
         _ => format!("{yes} of {topic} / {channel}?"),
     };
-    let fields = &[("action", action.name()), ("contains", filter.contains), ("id", filter.id)];
+    let number = if ids.is_some() { String::new() } else { count.to_string() };
+    let fields = &[
+        ("action", action.name()),
+        ("contains", filter.contains),
+        ("id", ids.unwrap_or(filter.id)),
+        ("counted", &number),
+    ];
     let body = html! {
         h1 { (title) }
         (frame.left_out(Some(topic)))

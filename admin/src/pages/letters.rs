@@ -73,6 +73,7 @@ impl<'a> Rows<'a> {
 }
 
 /// The page with the dead letters of channel `name` of `topic` that are older than `before`.
+/// `is_deleted`: the channel is gone, so none can be returned.
 pub fn letters(
     frame: &Frame,
     topic: &str,
@@ -80,12 +81,17 @@ pub fn letters(
     nodes: &[(String, LettersPage)],
     filter: &Filter<'_>,
     before: Option<LetterKey>,
+    is_deleted: bool,
 ) -> String {
     let to = frame.link(&["topics", topic, name]);
     let rows = Rows::of(nodes, before);
     let drawn = rows.letters.iter().map(|(node, letter)| row(frame, node, letter, filter));
     let all: u64 = nodes.iter().map(|(_, of)| of.count.max(of.letters.len() as u64)).sum();
     let lacks_newest = |of: &LettersPage| !of.newest_first && of.count > of.letters.len() as u64;
+    // Letters that die while the page is open must not go with those that it counts.
+    let until = &LettersPage::until(nodes.iter().map(|(_, page)| page));
+    let Filter { contains, kind, id } = *filter;
+    let selection = [("contains", contains), ("reason", kind), ("id", id), ("until", until)];
     let page = html! {
         (frame.trail(&[topic, name]))
         h1 { "Dead letters of " (name) }
@@ -102,6 +108,11 @@ pub fn letters(
                 a href=(frame.link(&["topics", &of.topic])) { (of.topic) } "." }
         }
         (frame.left_out(Some(topic)))
+        @if is_deleted && all > 0 {
+            p class="notice bad" {
+                "The channel was deleted. To return its dead letters, create it again."
+            }
+        }
         (filter.form("reason", &["max_attempts", "expired", "rejected", "given_up"]))
         @if all == 0 {
             p {
@@ -112,11 +123,13 @@ pub fn letters(
         } @else {
             section {
                 h2 { (counted(all, "dead letter")) ", the newest first" }
-                (for_all(&to, all, filter))
+                (for_all(&to, all, &selection, is_deleted))
                 form method="post" action=(to) {
-                    (hidden(&[("only", "ticked")]))
+                    (hidden(&[("only", "ticked")])) (hidden(&selection))
                     div class="actions sticky" {
-                        button name="action" value="return" { "Return selected" }
+                        @if !is_deleted {
+                            button name="action" value="return" { "Return selected" }
+                        }
                         button name="action" value="drop" { "Drop selected\u{2026}" }
                     }
                     div class="letters" { (table(&COLUMNS, drawn)) }
@@ -128,20 +141,19 @@ pub fn letters(
     frame.still_page(Some(Tab::Channels), &format!("Dead letters of {topic} / {name}"), &page)
 }
 
-/// The buttons for all letters that match the filter.
-fn for_all(to: &str, all: u64, filter: &Filter<'_>) -> Html {
+/// The buttons for `all` letters of a `selection`.
+fn for_all(to: &str, all: u64, selection: &[(&str, &str)], is_deleted: bool) -> Html {
     let letters = counted(all, "dead letter");
-    let Filter { contains, kind, id } = *filter;
-    let fields = &[("action", "drop"), ("contains", contains), ("reason", kind), ("id", id)];
+    let fields = &[&[("action", "drop")], selection].concat();
     let returning = html! {
         p { "The channel gets " (letters) " again, with the attempts reset. Other channels do \
             not." }
-        (hidden(&fields[1..]))
+        (hidden(selection))
     };
     let label = format!("Return all {}", count(all));
     html! {
         div class="actions" {
-            (folded(to, "return", &label, "Return them", &returning))
+            @if !is_deleted { (folded(to, "return", &label, "Return them", &returning)) }
             (Question {
                 to,
                 fields,
@@ -160,7 +172,8 @@ fn row(frame: &Frame, node: &str, letter: &DetailedLetter, filter: &Filter<'_>) 
     html! { tr {
         th scope="row" { label {
             // After a replay, one message may have several letters. So the letter's id selects it.
-            input type="checkbox" name="id" value=(view.id); " " code { (letter.delivered_id()) }
+            input type="checkbox" name="ticked" value={ (view.id) " " (letter.delivered_id()) };
+            " " code { (letter.delivered_id()) }
         } }
         td { @if view.died != 0 { (frame.clock.time(view.died)) } }
         td {
@@ -203,7 +216,7 @@ mod tests {
     #[test]
     fn a_letter_shows_what_happened_to_it() {
         let nodes = [node([120_000_000_000].into_iter(), 1_500)];
-        let page = letters(&Frame::default(), "t", "c", &nodes, &Filter::default(), None);
+        let page = letters(&Frame::default(), "t", "c", &nodes, &Filter::default(), None, false);
         for text in [">seen<", "00:02", "&lt;i&gt;", "&lt;b&gt;", "all 1,500", "Only the oldest"] {
             assert!(page.contains(text), "{text}: {page}");
         }

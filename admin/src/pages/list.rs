@@ -24,6 +24,8 @@ pub struct Wanted {
     pub sort: SortOrder,
     /// How far the charts reach back.
     pub span: Span,
+    /// The end of the links of a list that is not at the top of its page.
+    fragment: &'static str,
 }
 
 /// A row of a list.
@@ -40,6 +42,7 @@ impl Wanted {
         let page = query.first("page").and_then(|page| page.parse().ok()).unwrap_or(1);
         let sort = query.first("sort").unwrap_or_default();
         Self {
+            fragment: "",
             page: usize::max(page, 1),
             search: query.first("q").unwrap_or_default().trim_start().to_owned(),
             sort: SortOrder::parse(if sort == "depth" { "waiting" } else { sort }),
@@ -150,9 +153,15 @@ impl Wanted {
     fn link(&self, page: usize, sort: &SortOrder) -> String {
         let given = [("q", &*self.search), ("sort", sort.as_str()), ("span", self.chosen_span())];
         let given = given.into_iter().filter(|(_, value)| !value.is_empty());
-        given.fold(format!("?page={page}"), |link, (key, it)| {
+        let link = given.fold(format!("?page={page}"), |link, (key, it)| {
             format!("{link}&{key}={}", escaped(it))
-        })
+        });
+        link + self.fragment
+    }
+
+    /// The same for a list whose links lead back to this `fragment` of its page.
+    pub(super) fn at(&self, fragment: &'static str) -> Self {
+        Self { fragment, ..self.clone() }
     }
 
     /// The link to the same page with charts of another span.

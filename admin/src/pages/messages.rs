@@ -79,8 +79,14 @@ pub fn messages(
             Viewing messages does not consume them." }
         (frame.left_out(Some(topic)))
         (filter.form("state", &["waiting", "in_flight", "deferred"]))
-        @if frame.may_change && filter.is_search() && filter.kind.is_empty() && !name.is_empty() {
-            (super::jobs::buttons(&frame.link(&["topics", topic, name]), filter))
+        @if frame.may_change && !name.is_empty() {
+            @if filter.is_search() && filter.kind.is_empty() {
+                (super::jobs::buttons(&frame.link(&["topics", topic, name]), filter))
+            } @else {
+                p class="small" {
+                    "To retry or cancel jobs, filter by a text or an id, in any state."
+                }
+            }
         }
         section {
             h2 { (some_of(found.len(), all, "message")) }

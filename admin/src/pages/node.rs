@@ -8,11 +8,12 @@ use super::frame::{Frame, Tab, headline};
 use super::history::history;
 use super::list::{Listed, Wanted};
 use super::nodes::{actions, facts, place, state};
-use super::numbers::{ACTION, TOTALS, cells, columns, head, text};
+use super::numbers::{ACTION, TOTALS, cells, columns, head, number, numbers, table, text};
 use super::topic::{CHANNEL, tombstone};
 use super::troubles::About;
+use crate::health::{LastQueue, NodeHealth};
 use crate::sums::{ChannelSums, Key, Metric, MetricSource, NodeRow, TopicSums};
-use crate::words::counted;
+use crate::words::{count, counted};
 
 /// The metrics that have a curve on this page.
 pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
@@ -81,10 +82,34 @@ pub(super) fn node(
                     @if !topics.is_empty() { (queues(frame, &row.address, topics, wanted)) }
                 }
             }
-            None => p { "Its topics and its history are shown when it answers." }
+            None => {
+                @if let Some(health) = health { (last_queues(frame, health)) }
+                p { "All its topics and its history are shown when it answers." }
+            }
         }
     };
     frame.page(Tab::Nodes, About::Node(&row.address), &row.address, &body)
+}
+
+/// The queues in which a node that is down had messages.
+fn last_queues(frame: &Frame, node: &NodeHealth) -> Html {
+    let queues = &node.last_queues;
+    let row = |queue: &LastQueue| {
+        let path = Vec::from_iter(std::iter::once("topics").chain(queue.name().split('/')));
+        html! { tr data-row=(queue.name()) {
+            th scope="row" { a href=(frame.link(&path)) { (queue.name()) } }
+            (numbers(queue.counts().map(count)))
+        } }
+    };
+    let columns = [text("Topic, channel"), number("Unfinished"), number("Dead letters")];
+    let age = node.backlog.and_then(|it| it.age()).unwrap_or_default();
+    html! { @if !queues.is_empty() { section {
+        h2 { "Its queues at its last report, " (age) }
+        (table(&columns, queues.listed().iter().map(row)))
+        @if queues.more() > 0 {
+            p { "It had fewer messages in " (counted(queues.more(), "more queue")) "." }
+        }
+    } } }
 }
 
 fn queues(frame: &Frame, node: &str, topics: &[TopicSums], wanted: &Wanted) -> Html {

@@ -62,12 +62,19 @@ pub(super) fn unknown(frame: &Frame, what: &str, advice: &str) -> Html {
     }
 }
 
-/// The question before the dead letters with these `ids` are dropped.
-pub fn drop_letters(frame: &Frame, topic: &str, channel: &str, ids: &[&str]) -> String {
+/// The question before the dead letters with these `ids` are dropped. It names them as the list
+/// has `shown` them. `filter` has the fields of that list's search.
+pub fn drop_letters(
+    frame: &Frame,
+    [topic, channel]: [&str; 2],
+    (ids, shown): (&[&str], &[&str]),
+    filter: &[(&str, &str)],
+) -> String {
     let to = &frame.link(&["topics", topic, channel]);
     let title = format!("Drop {} of {topic} / {channel}?", counted(ids.len(), "dead letter"));
-    let fields = &[("action", "drop"), ("id", &ids.join(","))];
-    let consequence = &format!("Deletes {}. This cannot be undone.", ids.join(", "));
+    let letters = &ids.join(",");
+    let fields = &[&[("action", "drop"), ("letters", letters)], filter].concat();
+    let consequence = &format!("Deletes {}. This cannot be undone.", shown.join(", "));
     let (yes, no) =
         if ids.len() == 1 { ("Drop it", "Keep it") } else { ("Drop them", "Keep them") };
     let question = Question { to, fields, label: "", of: "", consequence, yes };

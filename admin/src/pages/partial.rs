@@ -37,13 +37,16 @@ impl Frame {
             Some(_) => self.missing_nodes(topic).with(Cause::NoAnswer, &self.silent).in_words()?,
             None => "any node that is down or unreachable".to_owned(),
         };
-        Some(format!("This also applies to the messages on {nodes}. They are not counted here."))
+        Some(format!(
+            "The change also applies to the messages on {nodes}. They are not counted here."
+        ))
     }
 
-    /// The `consequence` of such a change, followed by that warning.
+    /// The `consequence` of such a change. That warning comes first, because it puts each count in
+    /// doubt.
     pub(super) fn with_uncounted(&self, topic: &str, consequence: &str) -> String {
         match self.uncounted(Some(topic)) {
-            Some(warning) => format!("{consequence} {warning}"),
+            Some(warning) => format!("{warning} {consequence}"),
             None => consequence.to_owned(),
         }
     }

@@ -83,7 +83,8 @@ fn editor(frame: &Frame, newest: &PolicyDocument, draft: Option<Draft<'_>>) -> H
             p class="small" {
                 code { "topic" } " and " code { "channel" } " are patterns with *. Settings: "
                 code { "max_messages, max_bytes, overflow, message_ttl, retention, replicas, \
-                        max_attempts, in_order, key, once, id, scope" }
+                        max_attempts, backoff, max_rate, max_in_flight, in_order, key, once, id, \
+                        scope" }
                 ". " code { "overflow" } " is \"reject\" or \"drop_oldest\". The second drops \
                 waiting messages at once, and so does " code { "message_ttl" } "."
             }

@@ -7,7 +7,7 @@ use super::frame::Frame;
 use super::jobs::retry_button;
 use super::nodes::forgetting;
 use crate::health::{Kind, NodeState, Trouble};
-use crate::words::escaped;
+use crate::words::{counted, escaped};
 
 /// What a visitor can do about a trouble.
 pub(super) struct Remedy {
@@ -16,7 +16,12 @@ pub(super) struct Remedy {
 }
 
 /// The remedy for a trouble, if the visitor can apply one here.
-pub(super) fn remedy(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
+/// `is_subject`: the page is about that trouble, and does not only name it as the worst.
+pub(super) fn remedy(frame: &Frame, trouble: &Trouble, is_subject: bool) -> Option<Remedy> {
+    // On the page of another queue, the button would be taken for that one's.
+    if trouble.kind == Kind::NoConsumer && !is_subject {
+        return None;
+    }
     if !frame.may_change {
         return None;
     }
@@ -93,7 +98,7 @@ fn for_queue(frame: &Frame, trouble: &Trouble) -> Option<Remedy> {
         ),
         Kind::NoConsumer if !trouble.may_be_consumed => (
             "Start a consumer. If nobody needs the messages, delete the queue.",
-            delete(frame, &to, topic, &name),
+            delete(frame, &to, trouble, &name),
         ),
         _ => return None,
     };
@@ -112,16 +117,17 @@ fn unblock(to: &str, id: &str) -> Html {
     .ask()
 }
 
-fn delete(frame: &Frame, to: &str, topic: &str, name: &str) -> Html {
-    let deleted =
-        format!("Deletes {name} with all its messages on every node. This cannot be undone.");
+fn delete(frame: &Frame, to: &str, trouble: &Trouble, name: &str) -> Html {
+    let deleted = format!(
+        "Deletes {name} on every node, with {} and all others that it has. This cannot be undone.",
+        counted(trouble.messages, "waiting message")
+    );
     Question {
         to,
         fields: &[("action", "delete")],
-        // The worst trouble is on every page, also on those of other queues.
         label: &format!("Delete {name}"),
         of: "on every node",
-        consequence: &frame.with_uncounted(topic, &deleted),
+        consequence: &frame.with_uncounted(&trouble.topic, &deleted),
         yes: "Delete it",
     }
     .ask()

@@ -28,7 +28,7 @@ pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Html {
             }
         } @else { (topic_table(frame, list, wanted)) }
         p class="small" {
-            a href=(frame.link(&["lookup"])) { "Topics without a node" } " \u{b7} "
+            a href=(frame.link(&["lookup"])) { "Lookups" } " \u{b7} "
             a href=(frame.link(&["counter"])) { "Count of all messages" }
             @if !list.is_sortable { " \u{b7} With this many topics, the list can be sorted by name \
                 only." }
@@ -83,7 +83,7 @@ fn topic_table(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Html {
         } }
     };
     let columns = columns(&[text("Topic")], metrics, Some(number("Nodes")));
-    wanted.found("topic", &columns, list.found, list.rows.iter().map(row))
+    wanted.at("#topics").found("topic", &columns, list.found, list.rows.iter().map(row))
 }
 
 #[cfg(test)]

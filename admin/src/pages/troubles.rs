@@ -97,12 +97,12 @@ impl Frame {
                 @if health.is_well {
                     li class="well" { "All is well on " (counted(health.nodes.len(), "node")) "." }
                 }
-                @for problem in first { (self.problem(problem)) }
+                @for problem in first { (self.problem(problem, about)) }
             }
             @if !others.is_empty() {
                 details {
                     summary { (counted(others.len(), folded)) }
-                    ul { @for problem in others { (self.problem(problem)) } }
+                    ul { @for problem in others { (self.problem(problem, about)) } }
                 }
             }
             @if more > 0 {
@@ -118,9 +118,9 @@ impl Frame {
         } }
     }
 
-    fn problem(&self, problem: &Problem<'_>) -> Html {
+    fn problem(&self, problem: &Problem<'_>, about: About<'_>) -> Html {
         let trouble = problem.cause();
-        let remedy = remedy(self, trouble);
+        let remedy = remedy(self, trouble, about.covers(trouble));
         let advice = remedy.as_ref().map_or(trouble.advice.as_str(), |it| it.advice);
         // With this key, a refresh cannot turn an open question into one about another trouble.
         let subject =
@@ -134,6 +134,10 @@ impl Frame {
                 @if trouble.level < Level::Notice { small { (with_code(advice)) } }
             }
             @if let Some(Remedy { buttons, .. }) = remedy { div class="remedy" { (buttons) } }
+            @if trouble.kind == Kind::Split || trouble.may_be_partition {
+                @let to = self.link(&["lookup"]) + "#reach";
+                div class="folded" { a href=(to) { "See who reaches whom" } }
+            }
             (self.details(trouble))
             (self.consequences(problem))
         } }

@@ -121,8 +121,19 @@ pub struct LettersPage {
     pub newest_first: bool,
     /// Number of matching letters that the parameter `before` has left out.
     pub newer: u64,
+    /// When the node began to count, in Unix nanoseconds. As `until`, it leaves out later letters.
+    pub counted_at: i64,
     /// The letters of this page.
     pub letters: Vec<DetailedLetter>,
+}
+
+impl LettersPage {
+    /// The value of `until` with which no node takes a letter that these pages have not counted. It
+    /// is empty if a node has not said when it has counted.
+    pub fn until<'a>(pages: impl Iterator<Item = &'a Self>) -> String {
+        let first = pages.map(|page| page.counted_at).min().filter(|at| *at > 0);
+        first.map(|at| at.to_string()).unwrap_or_default()
+    }
 }
 
 /// A dead letter with the text of the worker or operator who has made it.

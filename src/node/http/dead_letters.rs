@@ -43,6 +43,8 @@ struct Selection {
     ids: BTreeSet<String>,
     reason: String,
     contains: String,
+    /// Only letters that have died by this time, in Unix nanoseconds.
+    until: Option<i64>,
     /// The origins of letters that older builds have stored.
     notes: BTreeMap<String, LetterView>,
 }
@@ -66,15 +68,19 @@ impl Selection {
         }
         let [reason, contains] =
             ["reason", "contains"].map(|name| query.first(name).unwrap_or_default().to_owned());
-        blocking(move || {
-            let notes = dead.dead_letters().notes();
-            notes.map(|notes| Arc::new(Self { topic, channel, dead, ids, reason, contains, notes }))
-        })
-        .await
+        let until = query.first("until").map(str::parse).transpose();
+        let until = until.map_err(|_| ApiError::bad_request("INVALID_ARG_UNTIL"))?;
+        let reading = Arc::clone(&dead);
+        let notes = blocking(move || reading.dead_letters().notes()).await?;
+        Ok(Arc::new(Self { topic, channel, dead, ids, reason, contains, until, notes }))
     }
 
     fn are_all(&self) -> bool {
-        self.ids.is_empty() && self.reason.is_empty() && self.contains.is_empty()
+        !self.needs_origin() && self.contains.is_empty()
+    }
+
+    fn needs_origin(&self) -> bool {
+        !self.ids.is_empty() || !self.reason.is_empty() || self.until.is_some()
     }
 
     /// What has happened to a letter.
@@ -94,7 +100,7 @@ impl Selection {
         if !contains(&letter.body, &self.contains) {
             return false;
         }
-        if self.ids.is_empty() && self.reason.is_empty() {
+        if !self.needs_origin() {
             return true;
         }
         let origin = self.origin(letter).view;
@@ -104,6 +110,7 @@ impl Selection {
             [&origin.id, &origin.was, &record_id].iter().any(|id| self.ids.contains(*id));
         (self.ids.is_empty() || is_named)
             && (self.reason.is_empty() || self.reason == origin.reason)
+            && self.until.is_none_or(|until| origin.died <= until)
     }
 
     fn view(&self, letter: &StoredMessage<'_>) -> DetailedLetter {
@@ -207,6 +214,7 @@ impl Selection {
 pub(super) fn reason(code: &str) -> Option<String> {
     let text = match code {
         "INVALID_ARG_REASON" => return Some(format!("reason may have {DETAIL_BYTES_MAX} bytes")),
+        "INVALID_ARG_UNTIL" => "until takes Unix nanoseconds, such as counted_at of the list",
         "INVALID_ARG_ORDER" => "order takes oldest or newest",
         "INVALID_ARG_BEFORE" => "before takes DIED-ID of a letter, and needs order=newest",
         "DEAD_LETTERS_HAVE_CONSUMERS" => {

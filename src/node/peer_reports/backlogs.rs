@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_admin::health::{Backlog, Loading, ReportedBacklog};
+use grapevine_admin::health::{Backlog, Down, LastQueues, Loading, ReportedBacklog};
 use grapevine_clock::unix_seconds;
 use grapevine_gossip::agent::Member;
 use grapevine_gossip::{NodeId, peer_stream};
@@ -22,6 +22,7 @@ use super::PeerReports;
 use super::stop_notice::StopNotice;
 use super::stops::{Entry, Stops};
 use crate::exchange;
+use crate::registry::Registry;
 
 /// Number of members that get the report. One of them may be gone too.
 const RECIPIENTS: usize = 2;
@@ -46,6 +47,8 @@ const LOADING_KEPT: Duration = Duration::from_secs(10);
 pub(super) struct Frame {
     #[serde(flatten)]
     backlog: Backlog,
+    #[serde(default, skip_serializing_if = "LastQueues::is_empty")]
+    queues: LastQueues,
     #[serde(default, rename = "goodbye", skip_serializing_if = "Option::is_none")]
     notice: Option<StopNotice>,
     /// The stops of other nodes, which those who have joined since then do not know.
@@ -57,7 +60,7 @@ pub(super) struct Frame {
 
 impl Frame {
     pub(super) fn of_stop(backlog: Backlog, notice: StopNotice, stops: &Stops) -> Self {
-        Self { backlog, notice: Some(notice), stops: stops.to_pass_on(), loading: None }
+        Self { backlog, notice: Some(notice), stops: stops.to_pass_on(), ..Self::default() }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -69,7 +72,7 @@ impl Frame {
 #[derive(Debug, Default)]
 pub(crate) struct Backlogs {
     own: watch::Sender<Backlog>,
-    reports: Mutex<BTreeMap<NodeId, (Moment, Backlog)>>,
+    reports: Mutex<BTreeMap<NodeId, (Moment, Backlog, LastQueues)>>,
     loading: Mutex<BTreeMap<NodeId, (Moment, Loading)>>,
 }
 
@@ -79,19 +82,23 @@ impl Backlogs {
         self.own.send_if_modified(|own| std::mem::replace(own, backlog) != backlog);
     }
 
-    /// The backlogs that other members have reported.
-    pub(crate) fn reports(&self, now: Moment) -> Vec<ReportedBacklog> {
-        let report = |(node, &(at, backlog)): (&NodeId, &(Moment, Backlog))| ReportedBacklog {
-            node: node.to_string(),
-            backlog,
-            milliseconds: now.since(at).as_millis() as u64,
-        };
-        self.reports.lock().iter().map(report).collect()
+    /// The backlogs that other members have reported. Only those that are `down` come with their
+    /// queues, because the others can be asked.
+    pub(crate) fn reports(&self, now: Moment, down: &[Down]) -> Vec<ReportedBacklog> {
+        let mut all = Vec::new();
+        for (node, (at, backlog, queues)) in self.reports.lock().iter() {
+            let node = node.to_string();
+            let is_down = down.iter().any(|it| it.node == node);
+            let queues = if is_down { queues.clone() } else { LastQueues::default() };
+            let milliseconds = now.since(*at).as_millis() as u64;
+            all.push(ReportedBacklog { node, backlog: *backlog, milliseconds, queues });
+        }
+        all
     }
 
     /// The last backlog that `node` has reported.
     pub(super) fn backlog_of(&self, node: NodeId) -> Option<Backlog> {
-        self.reports.lock().get(&node).map(|(_, backlog)| *backlog)
+        self.reports.lock().get(&node).map(|(_, backlog, _)| *backlog)
     }
 
     /// The members that have just said that they load their topics.
@@ -109,10 +116,10 @@ impl Backlogs {
         }
     }
 
-    fn receive(&self, node: NodeId, backlog: Backlog, now: Moment) {
+    fn receive(&self, node: NodeId, backlog: Backlog, queues: LastQueues, now: Moment) {
         let mut reports = self.reports.lock();
-        reports.insert(node, (now, backlog));
-        let oldest = reports.iter().min_by_key(|(_, (at, _))| *at).map(|(node, _)| *node);
+        reports.insert(node, (now, backlog, queues));
+        let oldest = reports.iter().min_by_key(|(_, (at, ..))| *at).map(|(node, _)| *node);
         if let Some(oldest) = oldest.filter(|_| reports.len() > REMEMBERED_MAX) {
             reports.remove(&oldest);
         }
@@ -187,7 +194,8 @@ async fn send_reports(reports: &Arc<PeerReports>) {
 
         // A call that still hangs would deliver an outdated backlog.
         calls.shutdown().await;
-        let frame = Frame { backlog, ..Frame::default() }.encode();
+        let queues = own_queues(&reports.registry);
+        let frame = Frame { backlog, queues, ..Frame::default() }.encode();
         for &to in &addresses {
             let reports = Arc::clone(reports);
             let frame = frame.clone();
@@ -200,6 +208,13 @@ async fn send_reports(reports: &Arc<PeerReports>) {
             });
         }
     }
+}
+
+fn own_queues(registry: &Registry) -> LastQueues {
+    let now = registry.now();
+    let topics = registry.all_topics();
+    let filled = topics.iter().filter(|topic| topic.gauges().backlog().unfinished > 0);
+    LastQueues::of(filled.flat_map(|topic| topic.gauges().queues(topic.name(), now)))
 }
 
 /// Says again and again that this node loads its topics. Until it has, gossip shows it as a lookup.
@@ -229,14 +244,15 @@ async fn listen(reports: Arc<PeerReports>, stream: tokio::net::TcpStream) {
     .await
     {
         Ok((node, frame)) => {
-            let Ok(Frame { backlog, notice, stops, loading }) = serde_json::from_slice(&frame)
+            let Ok(Frame { backlog, queues, notice, stops, loading }) =
+                serde_json::from_slice(&frame)
             else {
                 return;
             };
             let now = reports.registry.clock().moment();
             match loading {
                 Some(loading) => reports.backlogs.note_loading(node, loading, now),
-                None => reports.backlogs.receive(node, backlog, now),
+                None => reports.backlogs.receive(node, backlog, queues, now),
             }
             reports.stops.take_over(stops);
             if let Some(notice) = notice {

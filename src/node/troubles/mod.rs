@@ -87,7 +87,8 @@ fn replication_trouble(registry: &Registry) -> Option<String> {
             "The link to the node that delivers the messages may be down".to_owned()
         }
         Shortage::Failover => {
-            "They came from another node that is now down, and are about to fail over".to_owned()
+            "They came from a node that this one does not reach, and are about to fail over"
+                .to_owned()
         }
         Shortage::RepairIn(time) => format!(
             "A node with replicas is down, and another node will take its place in {} \

@@ -46,16 +46,7 @@ impl Events {
 
     /// Sends an event; `name` is one word. Returns false if the client has gone.
     pub async fn send(&self, name: &str, text: &str) -> bool {
-        self.write(event(name, text).into()).await
-    }
-
-    /// Sends a comment, which clients ignore. Returns false if the client has gone.
-    pub async fn beat(&self) -> bool {
-        self.write(Bytes::from_static(b":\n\n")).await
-    }
-
-    async fn write(&self, bytes: Bytes) -> bool {
-        let sent = timeout(UNREAD_MAX, self.sender.send(bytes));
+        let sent = timeout(UNREAD_MAX, self.sender.send(event(name, text).into()));
         matches!(sent.await, Ok(Ok(())))
     }
 

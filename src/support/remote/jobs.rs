@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use grapevine_broker::JobAction;
+use grapevine_broker::LISTED_JOBS_MAX;
 use grapevine_executor::{JOB_ROUND_PAUSE, JobObstacle, JobOutcome, JobRounds};
 use grapevine_protocol::documents::MembersDocument;
 use serde::{Deserialize, Serialize};
@@ -302,6 +303,16 @@ impl JobsResult {
             }
         }
         None
+    }
+
+    /// The parameter `id` that selects the counted jobs, and none that has come since. `None`:
+    /// there are too many to name them.
+    pub fn counted_ids(&self) -> Option<String> {
+        let sum = self.sum();
+        let counted = sum.jobs.iter().filter(|job| job.state != "in_flight");
+        let ids = Vec::from_iter(counted.map(|job| job.id.as_str()));
+        let are_all = ids.len() as u64 == sum.count && (1..=LISTED_JOBS_MAX).contains(&ids.len());
+        are_all.then(|| ids.join(","))
     }
 
     /// The answers of the nodes that have the channel.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_admin::sums::LookupAnswers;
+use grapevine_admin::sums::{LookupAnswers, Sides};
 use grapevine_protocol::documents::{LookupDocument, Member, MembersDocument};
 
 use crate::fan_out::{Timeout, side_by_side, split};
@@ -12,8 +12,8 @@ use crate::survey::in_time;
 /// The header of `/lookup` with the number of expected members that the node does not reach.
 pub const UNREACHABLE_HEADER: &str = "x-nsq-unreachable-members";
 
-/// Most nodes that are asked for their tombstones. Each answer has all topics of all nodes.
-const TOMBSTONE_REQUESTS_MAX: usize = 8;
+/// Most nodes that are asked for `/nodes`. Each answer has all topics of all nodes.
+const TOPIC_LISTS_MAX: usize = 8;
 
 /// The request for the nodes and channels of `topic`.
 pub fn lookup_path(topic: &str) -> String {
@@ -41,10 +41,7 @@ pub async fn compare(
     mut answers: LookupAnswers,
     timeout: Timeout,
 ) -> LookupAnswers {
-    let mut is_up = BTreeMap::<String, bool>::new();
-    for member in members.iter().filter(|it| it.producer.http_port > 0) {
-        *is_up.entry(member.name()).or_default() |= !member.is_down();
-    }
+    let is_up = states_by_name(members);
     let names = Vec::from_iter(is_up.keys().filter(|it| !answers.has_answer_of(it)).cloned());
     let replies = side_by_side(&names, timeout, |node| {
         let servers = servers.clone();
@@ -65,6 +62,48 @@ pub async fn compare(
     answers
 }
 
+/// Whether each member with an HTTP port is up. A new one may have the address of a dead one.
+fn states_by_name(members: &[Member]) -> BTreeMap<String, bool> {
+    let mut is_up = BTreeMap::<String, bool>::new();
+    for member in members.iter().filter(|it| it.producer.http_port > 0) {
+        *is_up.entry(member.name()).or_default() |= !member.is_down();
+    }
+    is_up
+}
+
+/// Asks all `members` whom they reach. If they differ in that, it asks each side for its topics.
+pub async fn sides(servers: &Servers, members: &[Member], timeout: Timeout) -> Sides {
+    let is_up = states_by_name(members);
+    let names = Vec::from_iter(is_up.keys().cloned());
+    let views = side_by_side(&names, timeout, |node| {
+        let servers = servers.clone();
+        let is_up = is_up[&node];
+        async move { in_time(&node, is_up, timeout, servers.get(&node, "/members")).await }
+    });
+    let ids = BTreeSet::from_iter(members.iter().map(|member| &member.node));
+    let mut sides = Sides::default();
+    for (node, view) in views.await {
+        match view {
+            Ok::<MembersDocument, _>(view) => {
+                // A node of another cluster may have taken the address of a dead member.
+                if view.members.iter().any(|member| ids.contains(&member.node)) {
+                    sides.add_view(node, &view);
+                }
+            }
+            Err(error) if error.is_reached() || is_up[&node] => {}
+            Err(_) => sides.add_unreachable(node),
+        }
+    }
+    if sides.all().len() > 1 {
+        let firsts = sides.all().iter().take(TOPIC_LISTS_MAX).map(|it| it.nodes()[0].clone());
+        let lists = servers.get_all(&Vec::from_iter(firsts), "/nodes", timeout).await;
+        for (node, listed) in split(lists).0 {
+            sides.add_topics(&node, &listed);
+        }
+    }
+    sides
+}
+
 async fn add_reasons(
     servers: &Servers,
     members: &[Member],
@@ -74,7 +113,7 @@ async fn add_reasons(
 ) {
     let groups = answers.groups();
     let all = groups.concat();
-    let firsts = groups.iter().take(TOMBSTONE_REQUESTS_MAX).map(|group| group[0].clone());
+    let firsts = groups.iter().take(TOPIC_LISTS_MAX).map(|group| group[0].clone());
     let firsts = Vec::from_iter(firsts);
     let (views, lists) = tokio::join!(
         servers.get_all::<MembersDocument>(&all, "/members", timeout),

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_admin::health::{
-    Cause, Health, KnownBacklog, MissingNodes, NodeHealth, NodeState, SurveyedNode, TopicHome,
-    Trouble,
+    Cause, Health, KnownBacklog, LastQueues, MissingNodes, NodeHealth, NodeState, SurveyedNode,
+    TopicHome, Trouble,
 };
 use grapevine_protocol::documents::{Member, MembersDocument, StatsDocument};
 use serde::Serialize;
@@ -46,6 +46,8 @@ pub(super) struct NodeStatus {
     pub(super) is_counted: bool,
     /// With its age if the node does not answer; `null` if it is unknown.
     pub(super) backlog: Option<KnownBacklog>,
+    #[serde(skip_serializing_if = "LastQueues::is_empty")]
+    pub(super) last_queues: LastQueues,
     /// Unix seconds; 0 if it does not say.
     pub(super) start_time: i64,
     pub(super) topics: usize,
@@ -108,6 +110,7 @@ fn status(node: NodeHealth, stats_by_node: &StatsByNode) -> NodeStatus {
         version: node.row.producer.version,
         is_counted: stats.is_some() && node.state != NodeState::Starting,
         backlog: node.backlog,
+        last_queues: node.last_queues,
         start_time: stats.map_or(0, |stats| stats.start_time),
         topics: topics().count(),
         channels: channels().count(),

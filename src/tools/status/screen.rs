@@ -8,7 +8,7 @@ use grapevine_broker::DEAD_SUFFIX;
 use grapevine_format::lasted_briefly;
 use grapevine_process::node_names::with_names;
 
-use super::cluster::{ChannelStatus, ClusterDocument, Disagreement, Mistake};
+use super::cluster::{ChannelStatus, ClusterDocument, Disagreement, Mistake, NodeStatus};
 use super::nodes::{self, NODES_MAX};
 use crate::table::table;
 
@@ -26,6 +26,9 @@ const CONSEQUENCES_MAX: usize = 5;
 
 /// Maximum number of notices in a large cluster, where many nodes may have the same one.
 const FLEET_NOTICES_MAX: usize = 3;
+
+/// Most queues of nodes that are down.
+const LAST_QUEUES_SHOWN_MAX: usize = 20;
 
 /// The whole screen; `now` in unix seconds.
 pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
@@ -59,6 +62,7 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     if let Some(sentence) = cluster.missing.sentence("These counts leave out") {
         text += &format!("\n{}\n", plain(&sentence));
     }
+    text += &last_queues(&cluster.nodes);
     if !cluster.homes.is_empty() && !is_large {
         text += &format!("\n{}", homes(&cluster.homes));
     }
@@ -180,6 +184,28 @@ fn channels(channels: &[ChannelStatus]) -> String {
     table(&rows, |column| (1..7).contains(&column))
 }
 
+/// The fullest queues of the nodes that are down. The JSON has all that are known.
+fn last_queues(nodes: &[NodeStatus]) -> String {
+    let mut queues = Vec::new();
+    for node in nodes {
+        queues.extend(node.last_queues.listed().iter().map(|queue| (node, queue)));
+    }
+    if queues.is_empty() {
+        return String::new();
+    }
+    queues.sort_by_key(|(_, queue)| std::cmp::Reverse(queue.counts()));
+    let head = ["last known queue", "node", "unfinished", "dead letters", "reported"];
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    for (node, queue) in queues.iter().take(LAST_QUEUES_SHOWN_MAX) {
+        let [unfinished, dead] = queue.counts().map(grapevine_format::count);
+        let age = node.backlog.and_then(|it| it.age()).unwrap_or_default();
+        rows.push(vec![plain(queue.name()), node.node.clone(), unfinished, dead, age]);
+    }
+    let all = queues.len() + nodes.iter().map(|it| it.last_queues.more()).sum::<usize>();
+    let table = table(&rows, |column| column == 2 || column == 3);
+    format!("\n{table}{}", more(all, LAST_QUEUES_SHOWN_MAX, "queue"))
+}
+
 fn homes(homes: &[TopicHome]) -> String {
     let mut rows = vec![vec!["topic".to_owned(), "served by (home)".to_owned()]];
     rows.extend(homes.iter().take(HOMES_MAX).map(|it| vec![plain(&it.topic), plain(&it.home)]));
@@ -202,6 +228,7 @@ mod tests {
 
     fn node(name: &str, state: NodeState, reason: &str) -> NodeStatus {
         NodeStatus {
+            last_queues: Default::default(),
             node: name.to_owned(),
             state,
             reason: reason.to_owned(),

@@ -65,8 +65,8 @@ fn ten_viewers_cost_what_one_costs_and_none_costs_nothing() {
     let started = Instant::now();
     let mut viewers: Vec<Viewer> =
         (0..10).map(|_| Viewer::of(admin.http(), "/topics/t0001")).collect();
-    // A page that does not change is sent once. Only heartbeats follow.
-    for sign in ["event: page", ":\n", ":\n"] {
+    // A page that does not change is sent once. After that, viewers only hear that it is the same.
+    for sign in ["event: page", "event: same", "event: same"] {
         for viewer in viewers.iter_mut() {
             viewer.wait_for(sign);
         }

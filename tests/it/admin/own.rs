@@ -89,7 +89,7 @@ fn every_button_of_the_pages_does_what_it_says_on_all_nodes() {
     assert!(bench.page("/topics/t").contains("href=\"/topics/t/new\""));
     bench.send("/topics/t/new", "action=delete", "/topics/t?done=delete");
     let node = bench.cluster.nodes[2].http();
-    let back = format!("/nodes/{}?done=tombstone", node.replace('.', "%2E").replace(':', "%3A"));
+    let back = format!("/nodes/{node}?done=tombstone");
     bench.send(&format!("/nodes/{node}"), "action=tombstone&topic=t", &back);
     bench.cluster.wait_for_lookup("t", &[0, 1, 2], &[0, 1]);
     bench.send("/topics/t", "action=delete", "/?done=delete");

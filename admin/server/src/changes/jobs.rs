@@ -30,7 +30,8 @@ impl Change<'_> {
             false => request.make(&Arc::default()).await,
         };
 
-        let mut report = Report { failed: result.failures().to_vec(), ..Report::default() };
+        let failed = result.failures().to_vec();
+        let mut report = Report { failed, counted_ids: result.counted_ids(), ..Report::default() };
         for (node, found) in result.nodes() {
             let mut counts = SeekDocument { waiting: found.running, ..SeekDocument::default() };
             match action {

@@ -20,7 +20,7 @@ fn own(kind: Kind) -> OwnTrouble {
 
 fn last_report(node: &str, only_here: u64) -> ReportedBacklog {
     let backlog = Backlog { unfinished: only_here, only_here };
-    ReportedBacklog { node: node.to_owned(), backlog, milliseconds: 200_000 }
+    ReportedBacklog { node: node.to_owned(), backlog, milliseconds: 200_000, ..Default::default() }
 }
 
 #[test]

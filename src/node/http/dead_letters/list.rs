@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use grapevine_broker::BacklogEnd;
+use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_protocol::documents::{DetailedLetter, LetterKey, LettersPage};
 
@@ -41,7 +42,8 @@ impl Listing {
         });
         let before = before.transpose()?;
         let topic = selection.dead.name().to_string();
-        let page = LettersPage { topic, newest_first, ..LettersPage::default() };
+        let page =
+            LettersPage { topic, newest_first, counted_at: wall_ns(), ..LettersPage::default() };
         Ok(Self { selection, before, newest: BTreeMap::new(), page, from: None, is_over: false })
     }
 
