@@ -342,7 +342,9 @@ impl Cluster {
             return self.count("dropped_epoch_jump");
         }
         if self.membership.mark_left(now, node, epoch) {
-            if self.membership.active().get(&node).is_none_or(|id| id.epoch <= epoch) {
+            // A later process may be down by now. Its state stays, like that of any dead member.
+            let is_later = self.catalogue.node_state(node).is_some_and(|it| it.epoch > epoch);
+            if !is_later && self.membership.active().get(&node).is_none_or(|id| id.epoch <= epoch) {
                 self.catalogue.forget(node);
             }
             self.event(ClusterEvent::MemberLeft(node));

@@ -328,3 +328,20 @@ fn a_starting_node_is_found_when_it_serves_and_not_before() {
     assert_eq!(cluster.nodes[1].get("/ping").text(), "OK", "who finds it is served");
     cluster.wait_until_known(&[0, 1]);
 }
+
+#[test]
+fn a_dead_member_keeps_its_ports_at_a_node_that_hears_late_of_its_earlier_stop() {
+    let mut cluster = Cluster::of(3);
+    for index in [0, 1] {
+        cluster.nodes[index].restart();
+        cluster.wait_until_agreed();
+    }
+    cluster.nodes[0].kill();
+    let port_of_dead = || {
+        let members = cluster.nodes[1].get("/members").json()["members"].take();
+        let dead = members.as_array()?.iter().find(|it| it["state"] == "down")?;
+        dead["http_port"].as_u64()
+    };
+    eventually("the death is noticed", || port_of_dead().is_some());
+    for_a_while(Duration::from_secs(2), "its ports are known", || port_of_dead() != Some(0));
+}
