@@ -77,7 +77,7 @@ def test_empty_topic(cluster, browser):
     browser.open(cluster.nodes[0], "/topics/held")
     assert browser.figure("Waiting") == "15"
     browser.press("Empty the topic…")
-    browser.shows("Drops 15 messages that the topic holds.")
+    browser.shows("Drops 15 messages that the topic holds")
     browser.press("Empty it")
     browser.shows("Emptied on every node.")
     everywhere(cluster, "held", lambda found: found["depth"] == 0, "is empty")

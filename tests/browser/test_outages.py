@@ -26,6 +26,8 @@ def three():
         cluster.consumers.append(Consumer(last, "invoices", "print", ready=2))
         last.publish("invoices", "invoice")
         wait(lambda: all(len(node.get("/topics")["topics"]) == 2 for node in cluster.nodes), "all know the topics")
+        wait(lambda: any(one["backlog"]["unfinished"] == 1 for one in first.get("/health/report")["neighbours"]),
+             "the first knows the last one's backlog")
         yield cluster
 
 
@@ -73,6 +75,8 @@ def test_a_page_says_soon_that_its_node_is_frozen(viewed_at, browser):
 def test_a_page_says_soon_that_its_node_is_dead(browser):
     with closing(Cluster(1)) as cluster:
         node, = cluster.nodes
+        browser.open(node, "/policies")
+        assert "All is well" not in browser.text(), "a page without updates could never take it back"
         browser.open(node)
         browser.shows("All is well")
         node.kill()

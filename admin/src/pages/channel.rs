@@ -129,7 +129,8 @@ fn actions(frame: &Frame, sums: &ChannelSums, dead: u64) -> Html {
     let name = &sums.channel_name;
     let to = &frame.link(&["topics", topic, name]);
     let emptied = format!(
-        "Drops {} waiting, {} in flight and {} deferred. Other channels keep their messages.",
+        "Drops {} waiting, {} in flight and {} deferred, and all that arrive until you confirm. \
+         Other channels keep their messages.",
         count(sums.depth),
         count(sums.in_flight_count),
         count(sums.deferred_count)

@@ -128,11 +128,10 @@ impl Frame {
 
     /// A page that the browser does not refresh.
     pub(super) fn still_page(&self, tab: Option<Tab>, title: &str, body: &Html) -> String {
-        self.any_page(
-            tab,
-            title,
-            &html! { (self.troubles(About::Nothing)) (self.missing()) (body) },
-        )
+        // It would go on saying that all is well when that is no longer so.
+        let is_well = self.health.as_ref().is_some_and(|health| health.is_well);
+        let body = html! { @if !is_well { (self.troubles(About::Nothing)) } (self.missing()) (body) };
+        self.any_page(tab, title, &body)
     }
 
     fn any_page(&self, tab: Option<Tab>, title: &str, body: &Html) -> String {

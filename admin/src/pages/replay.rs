@@ -35,7 +35,8 @@ pub fn replay(
     let back = frame.link(&["topics", topic, channel]);
     let title = format!("Replay {topic} / {channel} from {place}?");
     let uncounted = frame.uncounted(Some(topic));
-    let drops_uncounted = uncounted.is_some() && place.trim().eq_ignore_ascii_case("newest");
+    let is_newest = place.trim().eq_ignore_ascii_case("newest");
+    let drops_uncounted = uncounted.is_some() && is_newest;
     let body = html! {
         (frame.trail(&[topic, channel]))
         h1 { (title) }
@@ -50,6 +51,7 @@ pub fn replay(
                     li { "Messages waiting afterwards: " (count(counts.waiting)) }
                 }
                 @if let Some(warning) = &uncounted { p class="notice bad" { (warning) } }
+                @if is_newest { p { "Messages that arrive until you confirm are dropped too." } }
                 @let drops = drops_uncounted || counts.dropped > 0;
                 form class="actions" method="post" action=(back) {
                     (hidden(&[("action", "seek"), ("to", place)]))

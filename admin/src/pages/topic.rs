@@ -212,7 +212,10 @@ fn actions(frame: &Frame, to: &str, sums: &TopicSums, is_replicated: bool) -> Ht
         p class="small" { "With 0, policies and flags decide." }
     };
     let held = counted(sums.depth, "message");
-    let emptied = format!("Drops {held} that the topic holds. Its channels keep theirs.");
+    let emptied = format!(
+        "Drops {held} that the topic holds, and all that arrive until you confirm. Its channels \
+         keep theirs."
+    );
     let emptied = frame.with_uncounted(&sums.topic_name, &emptied);
     html! {
         section class="actions" aria-label="Actions on all nodes" {

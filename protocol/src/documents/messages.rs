@@ -129,9 +129,9 @@ pub struct LettersPage {
 
 impl LettersPage {
     /// The value of `until` with which no node takes a letter that these pages have not counted. It
-    /// is empty if a node has not said when it has counted.
+    /// is empty if no node has said when it has counted.
     pub fn until<'a>(pages: impl Iterator<Item = &'a Self>) -> String {
-        let first = pages.map(|page| page.counted_at).min().filter(|at| *at > 0);
+        let first = pages.map(|page| page.counted_at).filter(|at| *at > 0).min();
         first.map(|at| at.to_string()).unwrap_or_default()
     }
 }
