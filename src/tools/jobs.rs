@@ -115,7 +115,8 @@ impl Command {
     async fn confirm_and_make(&self, mut counted: JobsResult) -> Result<JobsResult, String> {
         let progress = &Arc::default();
         let mut ids = self.ids.join(",");
-        while !self.flags.yes {
+        let mut is_confirmed = self.flags.yes;
+        while !is_confirmed {
             let count = counted.sum().count;
             if count == 0 {
                 return Ok(counted);
@@ -127,9 +128,7 @@ impl Command {
             }
             // They are too many to name them, so the question is repeated if more have come.
             counted = with_progress(progress, self.request(&ids).await?.count(progress)).await;
-            if counted.sum().count <= count {
-                break;
-            }
+            is_confirmed = counted.sum().count <= count;
         }
         let progress = &Arc::default();
         // The members may have changed while the question was open.
