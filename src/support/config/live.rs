@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use clap::{Arg, Command, CommandFactory as _};
 use grapevine_protocol::read_go_json;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use super::go_flags::{default_text, is_list, kind};
 use super::{GivenFlags, LogLevel, Options, file, values};
@@ -67,7 +67,9 @@ pub enum SetError {
 #[derive(Debug, Default)]
 pub struct Live {
     log_level: Mutex<LogLevel>,
-    nsqlookupd_tcp_addresses: watch::Sender<Arc<Vec<String>>>,
+    nsqlookupd_tcp_addresses: Mutex<Arc<Vec<String>>>,
+    /// The task that follows them. The simulator reads options too, and is built without tokio.
+    follower: Mutex<Option<Waker>>,
     tcp_port: AtomicU16,
     http_port: AtomicU16,
 }
@@ -93,16 +95,23 @@ impl Live {
 
     /// The nsqlookupds to register with.
     pub fn nsqlookupd_tcp_addresses(&self) -> Arc<Vec<String>> {
-        Arc::clone(&self.nsqlookupd_tcp_addresses.borrow())
+        Arc::clone(&self.nsqlookupd_tcp_addresses.lock())
     }
 
-    /// A receiver that follows changes of the nsqlookupds.
-    pub fn watch_nsqlookupd_tcp_addresses(&self) -> watch::Receiver<Arc<Vec<String>>> {
-        self.nsqlookupd_tcp_addresses.subscribe()
+    /// Resolves when the nsqlookupds are no longer the `known` ones. Only one task may wait so.
+    pub async fn nsqlookupds_changed(&self, known: &[String]) {
+        std::future::poll_fn(|context| {
+            *self.follower.lock() = Some(context.waker().clone());
+            if *self.nsqlookupd_tcp_addresses() == known { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
     }
 
     pub(super) fn set_nsqlookupd_tcp_addresses(&self, addresses: Vec<String>) {
-        self.nsqlookupd_tcp_addresses.send_replace(Arc::new(addresses));
+        *self.nsqlookupd_tcp_addresses.lock() = Arc::new(addresses);
+        if let Some(follower) = self.follower.lock().take() {
+            follower.wake();
+        }
     }
 }
 

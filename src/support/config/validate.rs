@@ -17,11 +17,7 @@ const STATSD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 impl Options {
     /// Checks that some topic can have as many replicas as `-min-replicas` asks for.
-    ///
-    /// # Errors
-    ///
-    /// One line that names the flag.
-    pub fn check_min_replicas(&self) -> Result<(), String> {
+    fn check_min_replicas(&self) -> Result<(), String> {
         let replicas_max = u64::from(match self.policy_file.is_empty() {
             true => ReplicasRule::most_replicas(&self.replicas),
             false => grapevine_replication::REPLICAS_MAX,
@@ -38,6 +34,33 @@ impl Options {
     ///
     /// Why the node cannot start, in one line that names the flag. Exit code 1.
     pub(super) fn validate(&mut self) -> Result<(), String> {
+        self.validate_values()?;
+        self.validate_tls()?;
+        self.validate_statsd()?;
+        self.validate_addresses()?;
+        // Perhaps from an unset variable. Clients that get no host connect to their own.
+        self.has_no_broadcast_address = self.broadcast_address.trim().is_empty();
+        if self.has_no_broadcast_address {
+            self.broadcast_address = os_hostname();
+        }
+        Ok(())
+    }
+
+    /// The options of a node on another machine. The files that they name are not looked at.
+    ///
+    /// # Errors
+    ///
+    /// Why that node cannot start, in one line that names the flag.
+    pub fn without_files(flags: Vec<(String, String)>) -> Result<Self, String> {
+        let mut options: Self = super::go_flags::values(&flags).map_err(|it| it.to_string())?;
+        for (name, value) in flags {
+            options.basics.given.entry(name).or_default().push(value);
+        }
+        options.validate_values().map(|()| options)
+    }
+
+    /// The checks that do not depend on the machine.
+    fn validate_values(&mut self) -> Result<(), String> {
         self.e2e_processing_latency_percentiles = percentiles(&self.percentile_texts)?;
         if !self.basics.given.contains_key("max-defer-timeout") {
             // In nsqd, `-max-req-timeout` limits both delays.
@@ -61,16 +84,7 @@ impl Options {
         if self.repair_rate == 0 {
             return Err("--repair-rate must be greater than 0".to_owned());
         }
-        validate_http_auth(&self.auth_file, self.http_auth)?;
-        self.validate_tls()?;
-        self.validate_statsd()?;
-        self.validate_addresses()?;
-        // Perhaps from an unset variable. Clients that get no host connect to their own.
-        self.has_no_broadcast_address = self.broadcast_address.trim().is_empty();
-        if self.has_no_broadcast_address {
-            self.broadcast_address = os_hostname();
-        }
-        Ok(())
+        validate_http_auth(&self.auth_file, self.http_auth)
     }
 
     /// Gives the ports of `-gateway` that have no address of their own those of the client ports.

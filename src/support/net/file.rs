@@ -9,7 +9,7 @@ use std::path::Path;
 /// # Errors
 ///
 /// One line without the path: it cannot be read, or has more than `bytes_max` bytes.
-pub fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
+pub(crate) fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes))

@@ -35,7 +35,6 @@ pub use certificate::common_name;
 pub use codec::{Codec, Packed, Stream};
 pub use credentials::{Credentials, authorization};
 pub use deflate::Deflate;
-pub use file::read_bytes;
 pub use http_client::{
     Answer, CONSUMER_AGENT, HttpClient, HttpError, Limits, ONLY_LOOKS_HEADER, TLS_HEADER,
 };

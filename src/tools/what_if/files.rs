@@ -68,18 +68,14 @@ fn options_of(path: &str) -> Result<Options, String> {
             terminal::err(&format!("simulate: warning: {path}: {warning}\n"));
         }
         let flags = file::flags(&Options::command(), &text)?;
-        let mut options: Options = go_flags::values(&flags).map_err(|error| error.to_string())?;
         if flags.iter().any(|(name, value)| name == "gossip-address" && value.is_empty()) {
             return Err("gossip_address is empty, so this node is in no cluster".to_owned());
         }
-        if flags.iter().all(|(name, _)| name != "broadcast-address") {
+        let mut options = Options::without_files(flags)?;
+        if !options.basics.given.contains_key("broadcast-address") {
             options.broadcast_address.clear();
         }
-        for (name, value) in flags {
-            options.basics.given.entry(name).or_default().push(value);
-        }
-        options.apply_safety()?;
-        options.check_min_replicas().map(|()| options)
+        Ok(options)
     };
     read().map_err(|why: String| format!("{path}: {why}"))
 }

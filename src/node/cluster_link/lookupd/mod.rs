@@ -74,10 +74,10 @@ impl Lookupds {
     ) {
         let me = Arc::new(peer_info(&options, hostname));
         let answer_bytes_max = usize::try_from(options.max_body_size).unwrap_or(usize::MAX);
-        let mut addresses = options.live.watch_nsqlookupd_tcp_addresses();
         let mut peers: BTreeMap<String, Tasks<()>> = BTreeMap::new();
         loop {
-            let wanted: BTreeSet<String> = addresses.borrow_and_update().iter().cloned().collect();
+            let addresses = options.live.nsqlookupd_tcp_addresses();
+            let wanted: BTreeSet<String> = addresses.iter().cloned().collect();
             let ended = peers.extract_if(.., |address, _| !wanted.contains(address));
             for (address, mut peer) in Vec::from_iter(ended) {
                 info!(address, "no longer registering with nsqlookupd");
@@ -96,8 +96,7 @@ impl Lookupds {
             }
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => return,
-                // The options outlive this task.
-                Ok(()) = addresses.changed() => {}
+                () = options.live.nsqlookupds_changed(&addresses) => {}
             }
         }
     }
