@@ -118,7 +118,7 @@ fn run(
         Command::List { scenario, all } => documentation::list(scenario.as_deref(), *all, answer),
         Command::Explain { rule } => documentation::explain(rule.as_deref(), answer),
         Command::Schema => {
-            answer.print(crate::scenario::SCHEMA);
+            answer.print(&format!("{:#}\n", crate::scenario::schema_for_users()));
             Ok(Verdict::Pass)
         }
     }

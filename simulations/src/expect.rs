@@ -1,5 +1,6 @@
 //! Compares the promises of a scenario with the measurements of a run.
 
+mod incidents;
 mod messages;
 mod miss;
 
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+pub(crate) use self::incidents::in_words;
 pub use self::messages::of_messages;
 pub(crate) use self::messages::{keys as keys_of_messages, lacks_order};
 pub use self::miss::Miss;
@@ -154,8 +156,10 @@ pub fn broken(plan: &Plan, outcome: &Outcome) -> Option<Violation> {
         event: outcome.stats.events,
     };
     if let Some(miss) = promise.miss {
-        violation.node = Some(miss.node());
-        violation.what += &format!(" {}", miss.fields(plan));
+        violation.node = miss.node();
+        for field in miss.fields(plan) {
+            violation.what += &format!(" {field}");
+        }
         violation.at = miss.at();
         if let Some((repair, _)) = miss.repair() {
             violation.event = repair.event;

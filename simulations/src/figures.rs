@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use grapevine_format::counted;
+use grapevine_format::{counted, listed};
 
 use crate::metric::Amount;
 use crate::plan::{Plan, STOCK_POLL, named_max_in_flight};
 use crate::results::{Figures, Results};
 use crate::text;
+
+/// Most nodes that a sentence names.
+const NAMES_MAX: usize = 9;
 
 /// One figure about messages.
 #[derive(Debug)]
@@ -194,8 +197,36 @@ pub(crate) fn loss(results: &Results) -> Option<String> {
 pub(crate) const WHEN_CLIENTS_PUBLISH: &str =
     "Clients publish from 5 s until run.heal, or without it until 20 s after the last fault.";
 
+/// Says where the clients of named topics run, because the cost of a partition depends on that.
+pub(crate) fn places(plan: &Plan) -> Option<String> {
+    let broker = plan.broker.as_ref().filter(|it| it.has_users_topics())?;
+    let places = &broker.deployment.as_ref()?.places;
+    let names = |nodes: &[usize]| Vec::from_iter(nodes.iter().map(|it| plan.name_of(*it)));
+    let place = |nodes: &[usize]| match nodes.len() {
+        0 => "reach every node, also in a partition".to_owned(),
+        all if all == plan.nodes => "run beside each node".to_owned(),
+        _ => format!("run beside {}", listed(&names(nodes), NAMES_MAX)),
+    };
+    let local = if places.are_publishers_local { ", and use no other" } else { "" };
+    Some(match (place(&places.publishers), place(&places.consumers)) {
+        (one, other) if one == other && local.is_empty() => format!("Clients {one}."),
+        (one, other) => format!("Publishers {one}{local}. Consumers {other}."),
+    })
+}
+
+/// Names the settings of the nodes that a run does not follow.
+pub(crate) fn ignored(plan: &Plan) -> Option<String> {
+    let keys = &plan.broker.as_ref()?.deployment.as_ref()?.ignored;
+    (!keys.is_empty()).then(|| format!("The model ignores {}.", listed(keys, keys.len())))
+}
+
+/// All that a reader must know to judge the figures of a run, in a line each.
+pub(crate) fn assumptions(plan: &Plan) -> Vec<String> {
+    [places(plan), consumers(plan), ignored(plan), scaling(plan)].into_iter().flatten().collect()
+}
+
 /// Says how the consumers behave, because the waits of messages depend on that.
-pub(crate) fn consumers(plan: &Plan) -> Option<String> {
+fn consumers(plan: &Plan) -> Option<String> {
     let broker = plan.broker.as_ref().filter(|it| !it.gateway && it.consumers > 0)?;
     let Some(stock) = broker.stock else {
         return Some(format!(

@@ -22,6 +22,7 @@ pub mod metric;
 mod packed;
 mod page;
 mod parse;
+mod remedy;
 pub mod render;
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a report has a budget")]
 pub mod report;

@@ -5,7 +5,7 @@
 //! a space-time diagram, a heat map of errors, and each node's view at any moment.
 
 mod answers;
-mod describe;
+pub(crate) mod describe;
 mod failure;
 mod heat;
 mod page;

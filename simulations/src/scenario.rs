@@ -2,7 +2,7 @@
 //!
 //! A [`Scenario`] may leave values open ("3 to 9 nodes", "some faults"). A seed turns it into a
 //! [`Plan`] with exact values. [`SCHEMA`] has all keys with their types and meanings, and
-//! `docs/internals/simulator.md` explains the usual ones.
+//! `docs/simulation.md` explains the usual ones.
 
 pub mod axis;
 mod broker;
@@ -17,12 +17,15 @@ mod faults;
 mod key;
 mod layout;
 mod links;
+mod node_config;
 mod nodes;
 mod partition;
 mod plan_file;
 mod repairs;
 mod schema;
 mod timing;
+
+use std::path::{Path, PathBuf};
 
 pub(crate) use grapevine_engine::span;
 
@@ -33,7 +36,7 @@ use self::error::{Checked, KeyError};
 pub(crate) use self::fault_table::with_listed_faults;
 use self::key::Key;
 pub(crate) use self::plan_file::text as text_of;
-pub use self::schema::SCHEMA;
+pub use self::schema::{SCHEMA, schema_for_users};
 use crate::metric::Metric;
 use crate::plan::{self, Plan};
 
@@ -44,7 +47,13 @@ pub struct Scenario {
     pub name: String,
     /// Description; may be empty.
     pub description: String,
+    /// Its keys as they were written, and the folder at which their paths begin.
+    written: toml::Value,
+    folder: PathBuf,
+    /// The same, with the contents of the files that they name.
     file: toml::Value,
+    /// What a node would say about its config file.
+    config_warnings: Vec<String>,
     /// The exact plan, if the file has one. The seed then only decides its random choices.
     exact: Option<Box<Plan>>,
 }
@@ -56,21 +65,26 @@ impl Scenario {
             toml::from_str(text).map_err(|error| ScenarioError::from_toml(&error, text, file))?;
         let stem = file.rsplit(['/', '\\']).next().unwrap_or(file);
         let stem = stem.strip_suffix(".toml").unwrap_or(stem);
-        Self::new(table.into(), stem).map_err(|error| error.locate(Some(text), file))
+        let folder = Path::new(file).parent().unwrap_or(Path::new(""));
+        Self::new(table.into(), stem, folder).map_err(|error| error.locate(Some(text), file))
     }
 
     /// Checks a file. Amounts and times are checked in two plans: one with all open values at their
     /// minimum, one at their maximum.
-    fn new(file: toml::Value, name: &str) -> Checked<Self> {
+    fn new(written: toml::Value, name: &str, folder: &Path) -> Checked<Self> {
+        let mut file = written.clone();
+        let config_warnings = node_config::read_files(&mut file, folder)?;
         let string_of = |key: &str| file.get(key).and_then(toml::Value::as_str).map(str::to_owned);
         let name = string_of("name").unwrap_or_else(|| name.to_owned());
         let description = string_of("description").unwrap_or_default();
-        if file.get(plan_file::KEY).is_some() {
-            let plan = plan_file::read(&file).map_err(|message| KeyError::new("", message))?;
-            return Ok(Self { name, description, file, exact: Some(Box::new(plan)) });
+        let folder = folder.to_owned();
+        let scenario =
+            Self { name, description, written, folder, file, config_warnings, exact: None };
+        if scenario.file.get(plan_file::KEY).is_some() {
+            let plan = plan_file::read(&scenario.file).map_err(|why| KeyError::new("", why))?;
+            return Ok(Self { exact: Some(Box::new(plan)), ..scenario });
         }
-        let scenario = Self { name, description, file, exact: None };
-        schema::check(&scenario.root(), &schema::ROOT)?;
+        schema::check_file(&scenario.file)?;
         let report = scenario.root().get("report");
         for name in report.get("y").items() {
             Metric::parse(name.string().unwrap_or_default()).or_else(|why| name.refuse(why))?;
@@ -94,7 +108,9 @@ impl Scenario {
     /// What the file most likely does not mean, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
         let file = self.root();
-        file.get("fault").items().filter_map(|fault| partition::warning(&file, &fault)).collect()
+        let faults = file.get("fault");
+        let of_faults = faults.items().filter_map(|fault| partition::warning(&file, &fault));
+        self.config_warnings.iter().cloned().chain(of_faults).collect()
     }
 
     /// Changes one value: `set("net.loss", "0.05")`, `set("fault.0.for", "9s")`.
@@ -110,7 +126,7 @@ impl Scenario {
         &self,
         values: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, ScenarioError> {
-        let mut file = self.file.clone();
+        let mut file = self.written.clone();
         let mut flags = Vec::new();
         for (path, value) in values {
             let flag = format!("--set {path}");
@@ -118,7 +134,8 @@ impl Scenario {
             changed.map_err(|message| KeyError::new("", message).locate(None, &flag))?;
             flags.push(flag);
         }
-        Self::new(file, &self.name).map_err(|error| error.locate(None, &flags.join(" ")))
+        Self::new(file, &self.name, &self.folder)
+            .map_err(|error| error.locate(None, &flags.join(" ")))
     }
 
     /// Makes the plan for a seed.
@@ -142,7 +159,7 @@ impl Scenario {
 
     /// The scenario of the same name with these keys, if they are valid.
     pub(crate) fn with_table(&self, table: toml::Table) -> Option<Self> {
-        Self::new(table.into(), &self.name).ok()
+        Self::new(table.into(), &self.name, &self.folder).ok()
     }
 
     /// Settings of `simulate report`: the key for the x axis, and the metrics.

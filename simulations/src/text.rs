@@ -130,6 +130,16 @@ pub(crate) fn event(what: &What, plan: &Plan) -> String {
     }
 }
 
+/// The name of a fault as the manual has it. Plans keep the names of the first format.
+pub(crate) fn verb(name: &str) -> &str {
+    match name {
+        "crash" => "kill",
+        "leave" => "stop",
+        "pause" => "freeze",
+        other => other,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

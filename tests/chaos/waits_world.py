@@ -63,6 +63,12 @@ class Channel:
     left: set[str] = field(default_factory=set)
 
 
+def in_own_namespaces() -> list[str]:
+    """The start of a command that can make a `World`. All its processes end with it."""
+    as_root = ["--map-root-user"] if os.getuid() else []
+    return ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", *as_root]
+
+
 def ip(commands: list[str], *where: str) -> None:
     subprocess.run([*where, "ip", "-batch", "-"], input="\n".join(commands), text=True, check=True)
 

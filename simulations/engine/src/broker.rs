@@ -11,6 +11,7 @@
 //! | `process` | one process and its topics |
 //! | `store`, `disk_space` | its data path, what faults leave of it, and its size |
 //! | `clients` | consumers, their connections, and the RDY of client libraries |
+//! | `stalls` | what waits in their connections while a partition cuts them |
 //! | `gateways` | with `gateway`: the sessions of consumers, and their legs to the nodes |
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
@@ -59,6 +60,7 @@ pub(crate) mod replays;
 pub(crate) mod replication;
 pub(crate) mod requests;
 pub(crate) mod shared_log;
+pub(crate) mod stalls;
 pub(crate) mod store;
 pub(crate) mod streams;
 pub(crate) mod syncs;
@@ -413,8 +415,10 @@ pub(crate) fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain)
         let new_service = usize::from(plan.everything.is_some() && plan.has_services());
         let channels = plan.channels + plan.replays.late_channels + new_service;
         let channels = named.map_or(channels, |it| it.channels.len());
-        let is_at_each_gateway = named.is_some() && plan.gateway;
-        let consumers = if is_at_each_gateway { plan.consumers * nodes } else { plan.consumers };
+        let consumers = match deployment.map(|it| it.places.consumers.len()) {
+            Some(0) if plan.gateway => plan.consumers * nodes,
+            places => plan.consumers * places.unwrap_or(0).max(1),
+        };
         for channel in 0..u32::try_from(channels).unwrap_or(u32::MAX) {
             for number in 0..consumers {
                 let draw = rng.draw(&[RDY, u64::from(topic), u64::from(channel), number as u64]);
@@ -429,7 +433,8 @@ pub(crate) fn clients(topics: u32, nodes: usize, plan: &BrokerPlan, rng: Domain)
                     (None, _) => 1 + draw.pick(0, RDY_MAX) as u64,
                 };
                 let links = BTreeMap::new();
-                clients.consumers.push(Consumer { topic, channel, rdy, links, stock: None });
+                let place = deployment.and_then(|it| it.places.of_consumer(number));
+                clients.consumers.push(Consumer { topic, channel, rdy, place, links, stock: None });
             }
         }
     }

@@ -13,6 +13,7 @@ mod expect;
 mod fault;
 mod jobs;
 mod link;
+mod places;
 pub mod renumber;
 mod replays;
 mod stock;
@@ -30,6 +31,7 @@ pub use expect::Expect;
 pub use fault::{Class, DiskFate, DiskTrouble, Fault, Partition, Severity, TimedFault};
 pub use jobs::JobPlan;
 pub use link::{Burst, Delay, Link, LinkRule};
+pub use places::{CLIENT_STALL_MAX, ClientPlaces, next_retransmission};
 pub use replays::ReplayPlan;
 pub use stock::{STOCK_POLL, StockConsumers, named_max_in_flight};
 

@@ -26,17 +26,21 @@ pub struct Consumer {
     pub channel: u32,
     /// Its RDY on each connection.
     pub ready: u64,
+    /// The node beside which it runs. `None`: it reaches every node.
+    pub place: Option<usize>,
 }
 
 /// The next attempt of a publisher.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Attempt {
     /// The index of its topic.
     pub topic: u32,
     /// The number of the message, which its body must carry.
     pub number: u64,
-    /// The node to ask first. If that is down, the next one is asked.
-    pub first_choice: usize,
+    /// The nodes to ask. If one is down or out of reach, the next one is asked.
+    pub choices: Vec<usize>,
+    /// The node beside which the publisher runs. `None`: it reaches every node.
+    pub place: Option<usize>,
 }
 
 /// All publishers and consumers of a run, and what they have seen.
@@ -63,6 +67,7 @@ impl RealClients {
             topic: it.topic,
             channel: it.channel,
             ready: ready.unwrap_or(it.rdy),
+            place: it.place,
         });
         Some(Self {
             named: NamedTopics::new(plan, deployment).with_rate_max(REAL_RATE_MAX),
@@ -111,6 +116,11 @@ impl RealClients {
         Some(self.named.traffic_begins(topic) + after)
     }
 
+    /// The only node that the publisher of that message uses, if it is a local one.
+    pub fn only_node_of(&self, topic: u32, turn: usize) -> Option<usize> {
+        self.named.deployment().places.only_node_of(self.named.publisher(topic, turn))
+    }
+
     /// Gives that message to a publisher, and returns the publisher.
     pub fn make_message(&mut self, topic: u32, turn: usize, now: Duration) -> u32 {
         let publisher = self.named.publisher(topic, turn);
@@ -123,8 +133,12 @@ impl RealClients {
     pub fn begin_attempt(&mut self, publisher: u32, now: Duration) -> Option<Attempt> {
         let &number = self.named.queue(publisher).front()?;
         self.observer.sent(number, nanos(now));
-        let first_choice = self.named.first_choice(publisher);
-        Some(Attempt { topic: self.named.topic_of(publisher), number, first_choice })
+        Some(Attempt {
+            topic: self.named.topic_of(publisher),
+            number,
+            choices: self.named.choices(publisher),
+            place: self.named.deployment().places.of_publisher(publisher),
+        })
     }
 
     /// Notes the answer to that attempt.

@@ -16,6 +16,9 @@ pub struct Results {
     pub topics: Vec<TopicResults>,
     /// When nodes began to deliver the messages of other nodes.
     pub takeovers: Vec<Takeover>,
+    /// The messages that were lost, or that an expectation counts. The earliest of a kind is first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incidents: Vec<Incident>,
     /// The figures over time.
     #[serde(skip)]
     pub timeline: Timeline,
@@ -56,6 +59,47 @@ pub struct Figures {
     pub publisher_wait_s: f64,
     /// Longest time from a message's `OK` until a consumer got it, in seconds.
     pub message_wait_s: f64,
+}
+
+/// What can go wrong with a message.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Harm {
+    /// See [`Figures::lost`].
+    Lost,
+    /// It has waited for a consumer for longer than the scenario allows.
+    Late,
+    /// See [`Figures::delivered_twice`].
+    DeliveredTwice,
+    /// See [`Figures::out_of_order`].
+    OutOfOrder,
+    /// See [`Figures::refused`].
+    Refused,
+    /// Its publisher has waited for longer than the scenario allows.
+    AcknowledgedLate,
+}
+
+/// Messages of one topic and one node that came to the same harm. Times are in seconds of the run.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct Incident {
+    /// What went wrong.
+    pub harm: Harm,
+    /// The name of their topic.
+    pub topic: String,
+    /// The node that has acknowledged or refused them, if that is known.
+    pub node: Option<usize>,
+    /// Their number.
+    pub messages: u64,
+    /// When the first and the last of them were acknowledged.
+    pub published_s: [f64; 2],
+    /// When the harm began.
+    pub at_s: f64,
+    /// When it ended.
+    pub until_s: f64,
+    /// The last node that had them, if they are lost.
+    pub last_holder: Option<usize>,
+    /// Whether any was acknowledged with too few replicas.
+    pub is_under_replicated: bool,
 }
 
 /// A node begins to deliver messages that another node has delivered so far.

@@ -83,6 +83,11 @@ impl Comparison {
     /// A table of both runs, and the verdict.
     pub fn text(&self) -> String {
         let mut text = format!("{}\n{}", self.table(), self.scaling().unwrap_or_default());
+        for note in
+            [figures::places(&self.plan), figures::ignored(&self.plan)].into_iter().flatten()
+        {
+            text += &format!("{note}\n");
+        }
         if let Some(violation) = &self.simulated.violation {
             text += &format!("The simulated run fails: {}\n", violation.line(&self.plan.names));
         }

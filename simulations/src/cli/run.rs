@@ -15,6 +15,7 @@ use crate::case::Case;
 use crate::execute::execute;
 use crate::outcome::{Outcome, Violation};
 use crate::plan::Plan;
+use crate::remedy::Remedy;
 use crate::render::Recording;
 use crate::trace::{Record, Recorder, Sample};
 use crate::world::Lookups;
@@ -38,6 +39,11 @@ pub(super) fn run(args: &RunArgs, answer: &mut Answer) -> Ending {
     answer.json(summary::json_of_run(&plan, &outcome));
     answer.json(json!({"took_s": took.as_secs_f64(), "never_reached": missed, "failure": report}));
 
+    let misses_messages = expect::missed(&plan, &outcome).is_some_and(|it| it.figure.is_some());
+    let remedy = misses_messages.then(|| Remedy::all(&source.scenario, args.seed, &execute).next());
+    let remedy = remedy.flatten().map(|remedy| remedy.to_string());
+    answer.json(json!({ "remedy": remedy }));
+
     if !args.quiet {
         answer.say(&format!("{}\n", headline(&plan, &outcome, took)));
         if let Some(results) = &outcome.stats.results {
@@ -46,6 +52,9 @@ pub(super) fn run(args: &RunArgs, answer: &mut Answer) -> Ending {
         answer.say(&format!("{}\n", summary::of_run(&plan, &outcome)));
         if let Some(miss) = expect::miss(&plan, &outcome) {
             answer.say(&miss.text(&plan));
+        }
+        if let Some(remedy) = remedy {
+            answer.say(&format!("With `{remedy}` in [broker], this run passes.\n"));
         }
         answer.say_written();
     }

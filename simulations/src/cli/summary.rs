@@ -109,7 +109,7 @@ pub(super) fn of_messages(plan: &Plan, results: &Results) -> String {
     if plan.expect.out_of_order.is_some() && expect::lacks_order(plan) {
         text += "No channel has the policy in_order, so out_of_order checks nothing.\n";
     }
-    for note in [figures::consumers(plan), figures::scaling(plan)].into_iter().flatten() {
+    for note in figures::assumptions(plan) {
         text += &format!("{note}\n");
     }
     text
@@ -141,11 +141,11 @@ pub(super) fn wide(mut table: Table) -> Table {
     table
 }
 
-/// Counts faults by class: `2 crash, 1 partition`. Each group counts once.
+/// Counts faults by class: `2 kill, 1 partition`. Each group counts once.
 pub(super) fn faults(plan: &Plan) -> String {
     let mut groups = BTreeMap::new();
     for fault in &plan.faults {
-        groups.entry(fault.group).or_insert_with(|| fault.fault.name());
+        groups.entry(fault.group).or_insert_with(|| text::verb(fault.fault.name()));
     }
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for class in groups.into_values() {

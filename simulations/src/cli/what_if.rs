@@ -195,11 +195,12 @@ fn table(played: &[Played]) -> comfy_table::Table {
 
 /// What a reader must know to judge the figures.
 fn notes(cluster: &Cluster, first: &Rehearsal, played: &[Played]) -> Vec<String> {
-    let mut notes = vec![
-        "Publishers use all nodes evenly and repeat what fails. Every channel has consumers. \
-         Clients reach every node that runs, also one that is cut off from the others."
-            .to_owned(),
-    ];
+    let mut notes = Vec::from_iter(figures::places(&first.plan).map(|places| {
+        format!(
+            "{places} A partition cuts them off with their nodes. Publishers use all nodes that \
+             they reach, and repeat what fails. Every channel has consumers."
+        )
+    }));
     let lag = text::time(CONSUMER_LAG);
     notes.push(match cluster.has_gateway() {
         true => format!(

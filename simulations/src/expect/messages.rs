@@ -2,27 +2,31 @@
 
 use grapevine_protocol::{ChannelName, TopicName};
 
-use super::Promise;
+use super::{Miss, Promise};
 use crate::figures::{self, Figure, Publishers};
 use crate::metric::{Amount, ms};
 use crate::plan::{Expect, Plan};
-use crate::results::Results;
+use crate::results::{Harm, Results};
 use crate::rules;
 
-/// A key of `[expect]`: its rule, its name, the figure that it limits, and that limit.
-type Key = (&'static str, &'static str, &'static Figure, fn(&Expect) -> Option<Amount>);
+/// A key of `[expect]`: its rule, its name, the harm and the figure that it limits, and that limit.
+type Key = (&'static str, &'static str, Harm, &'static Figure, fn(&Expect) -> Option<Amount>);
 
 const KEYS: [Key; 6] = [
-    ("E10", "lost", &figures::LOST, |it| it.lost.map(Amount::Count)),
-    ("E11", "delivered_twice", &figures::DELIVERED_TWICE, |it| {
+    ("E10", "lost", Harm::Lost, &figures::LOST, |it| it.lost.map(Amount::Count)),
+    ("E11", "delivered_twice", Harm::DeliveredTwice, &figures::DELIVERED_TWICE, |it| {
         it.delivered_twice.map(Amount::Count)
     }),
-    ("E12", "out_of_order", &figures::OUT_OF_ORDER, |it| it.out_of_order.map(Amount::Count)),
-    ("E13", "refused", &figures::REFUSED, |it| it.refused.map(Amount::Count)),
-    ("E14", "publisher_wait", &figures::WAIT_OF_PUBLISHER, |it| {
+    ("E12", "out_of_order", Harm::OutOfOrder, &figures::OUT_OF_ORDER, |it| {
+        it.out_of_order.map(Amount::Count)
+    }),
+    ("E13", "refused", Harm::Refused, &figures::REFUSED, |it| it.refused.map(Amount::Count)),
+    ("E14", "publisher_wait", Harm::AcknowledgedLate, &figures::WAIT_OF_PUBLISHER, |it| {
         ms(it.publisher_wait).map(Amount::Ms)
     }),
-    ("E15", "message_wait", &figures::WAIT_OF_MESSAGE, |it| ms(it.message_wait).map(Amount::Ms)),
+    ("E15", "message_wait", Harm::Late, &figures::WAIT_OF_MESSAGE, |it| {
+        ms(it.message_wait).map(Amount::Ms)
+    }),
 ];
 
 /// The names of all these keys.
@@ -35,7 +39,7 @@ pub(crate) fn keys() -> impl Iterator<Item = &'static str> {
 pub fn of_messages(plan: &Plan, results: Option<&Results>) -> Vec<Promise> {
     // A run without any message must not keep `lost = 0`.
     let results = results.filter(|it| it.total.acknowledged + it.total.refused > 0);
-    let promise = |(rule, key, figure, limit): Key| {
+    let promise = |(rule, key, harm, figure, limit): Key| {
         let promised = limit(&plan.expect)?;
         let measured = results.and_then(|it| figure.measured(&it.total, Publishers::of(plan)));
         let is_met = results.map(|_| measured.is_some_and(|it| it.number() <= promised.number()));
@@ -47,7 +51,7 @@ pub fn of_messages(plan: &Plan, results: Option<&Results>) -> Vec<Promise> {
             promised,
             measured,
             is_met,
-            miss: None,
+            miss: broken.and_then(|results| Miss::of_messages(harm, results)),
             measures: Vec::new(),
             figure: Some(figure.label),
             topic: broken.and_then(|results| worst_topic(plan, results, figure)),

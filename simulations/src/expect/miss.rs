@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::quantile_of;
+use super::{incidents, quantile_of};
 use crate::evidence::{Repair, WrongView};
 use crate::metric::{self, Measure};
 use crate::outcome::Stats;
 use crate::plan::Plan;
+use crate::results::{Harm, Incident, Results};
 use crate::text;
 
 /// The moment at which a limit was exceeded, and what was wrong then.
@@ -30,9 +31,29 @@ enum Cause {
     Traffic {
         node: usize,
     },
+    /// The earliest is first, and there is at least one.
+    Messages {
+        incidents: Vec<Incident>,
+    },
 }
 
 impl Miss {
+    /// Finds the messages that came to this harm.
+    pub(super) fn of_messages(harm: Harm, results: &Results) -> Option<Self> {
+        let incidents = results.incidents.iter().filter(|it| it.harm == harm);
+        let incidents = Vec::from_iter(incidents.cloned());
+        let at = Duration::from_secs_f64(incidents.first()?.at_s);
+        Some(Self { at, cause: Cause::Messages { incidents } })
+    }
+
+    /// The first messages that came to harm, if the expectation is about messages.
+    pub fn incident(&self) -> Option<&Incident> {
+        match &self.cause {
+            Cause::Messages { incidents } => incidents.first(),
+            _ => None,
+        }
+    }
+
     /// Finds the reading at the quantile `share` of a measure, which has exceeded `limit`.
     pub(super) fn find(measure: &Measure, share: f64, limit: f64, stats: &Stats) -> Option<Self> {
         let evidence = &stats.evidence;
@@ -85,25 +106,26 @@ impl Miss {
         self.at
     }
 
-    /// The node that was wrong, or that sent the most.
-    pub const fn node(&self) -> usize {
+    /// The node that was wrong, that sent the most, or that had the messages.
+    pub fn node(&self) -> Option<usize> {
         match &self.cause {
             Cause::Disagreement(view)
             | Cause::Staleness(view)
             | Cause::Phantom(view)
-            | Cause::FalseDown(view) => view.node,
-            Cause::Traffic { node } => *node,
+            | Cause::FalseDown(view) => Some(view.node),
+            Cause::Traffic { node } => Some(*node),
+            Cause::Messages { incidents } => incidents[0].last_holder.or(incidents[0].node),
         }
     }
 
-    /// What that node was wrong about. `None` for a limit on traffic.
+    /// What that node was wrong about. `None` for a limit on traffic or messages.
     pub const fn view(&self) -> Option<&WrongView> {
         match &self.cause {
             Cause::Disagreement(view)
             | Cause::Staleness(view)
             | Cause::Phantom(view)
             | Cause::FalseDown(view) => Some(view),
-            Cause::Traffic { .. } => None,
+            Cause::Traffic { .. } | Cause::Messages { .. } => None,
         }
     }
 
@@ -114,8 +136,8 @@ impl Miss {
     }
 
     /// The fields for the line of the failure.
-    pub(super) fn fields(&self, plan: &Plan) -> String {
-        let mut fields = vec![format!("node={}", self.node())];
+    pub(super) fn fields(&self, plan: &Plan) -> Vec<String> {
+        let mut fields = Vec::from_iter(self.node().map(|node| format!("node={node}")));
         if let Some(view) = self.view() {
             fields.push(format!("peer={}", view.peer));
             fields.extend(view.topic.as_ref().map(|it| format!("topic={}", plan.shown_topic(it))));
@@ -127,7 +149,7 @@ impl Miss {
                 None => "by=itself".to_owned(),
             });
         }
-        fields.join(" ")
+        fields
     }
 
     /// A sentence that says what was wrong.
@@ -154,8 +176,10 @@ impl Miss {
             Cause::Traffic { .. } => {
                 "had sent the most in a second that was over the limit".to_owned()
             }
+            Cause::Messages { incidents } => return incidents::sentences(plan, &incidents[0]),
         };
-        format!("At {}, node {} {what}.", moment(self.at), text::node(plan, self.node()))
+        let node = self.node().map(|node| text::node(plan, node)).unwrap_or_default();
+        format!("At {}, node {node} {what}.", moment(self.at))
     }
 
     /// When the problem ended, and a sentence that says how. `None` if it had no duration.
@@ -173,8 +197,11 @@ impl Miss {
         Some((view.until, format!("At {}, {how}.", moment(view.until))))
     }
 
-    /// Both sentences, each in a line.
+    /// Both sentences, or those about each group of messages, each in a line.
     pub(crate) fn text(&self, plan: &Plan) -> String {
+        if let Cause::Messages { incidents } = &self.cause {
+            return incidents::text(plan, incidents);
+        }
         let ending = self.ending(plan).map(|(_, sentence)| sentence + "\n");
         format!("{}\n{}", self.problem(plan), ending.unwrap_or_default())
     }

@@ -97,13 +97,13 @@ pub(super) fn number(count: usize) -> String {
 }
 
 /// Turns the first letter into upper case.
-pub(super) fn sentence(text: &str) -> String {
+pub(crate) fn sentence(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().map_or_else(String::new, |first| first.to_uppercase().chain(chars).collect())
 }
 
 /// Describes a fault in the present tense: `node 3 is killed and stays away`.
-pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
+pub(crate) fn fault(timed: &TimedFault, plan: &Plan) -> String {
     let node = timed.fault.node().map(|node| plan.name_of(node)).unwrap_or_default();
     match &timed.fault {
         Fault::Partition(partition) => self::partition(partition, plan, Tense::Present),
@@ -118,7 +118,7 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
             format!("node {node} is killed and {then}{}{place}", self::disk(*disk, plan))
         }
         Fault::Start { .. } => format!("node {node} joins"),
-        Fault::Leave { .. } => format!("node {node} leaves gracefully"),
+        Fault::Leave { .. } => format!("node {node} stops"),
         Fault::Replace { is_graceful, gap, .. } => {
             let how = if *is_graceful { "stops" } else { "is lost with its disk" };
             format!("node {node} {how}, and a new machine replaces it {} later", text::time(*gap))
@@ -130,7 +130,7 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
             format!("node {node} goes back to a snapshot of {} ago", text::time(*age))
         }
         Fault::NewAddress { .. } => format!("node {node} gets another address"),
-        Fault::Pause { .. } => format!("node {node} is paused"),
+        Fault::Pause { .. } => format!("node {node} is frozen"),
         Fault::SlowCpu { per_input, .. } => {
             format!("node {node} is slow: {} for every input", text::time(*per_input))
         }

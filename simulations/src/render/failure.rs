@@ -24,8 +24,10 @@ pub(super) fn section(recording: &Recording, plan: &Plan, outcome: &Outcome) -> 
             }
             p { code { (violation.line(&plan.names)) } }
             @if let Some(miss) = expect::miss(plan, outcome) {
-                p { (miss.text(plan)) button type="button" id="close" { "Show the moment" } }
-                (why(recording, plan))
+                @for line in miss.text(plan).lines() { p { (line) } }
+                p { button type="button" id="close" { "Show the moment" } }
+                // Those events are of gossip.
+                @if miss.incident().is_none() { (why(recording, plan)) }
             } @else if !violation.is_promise() {
                 p {
                     @match violation.node {

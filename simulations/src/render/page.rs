@@ -155,7 +155,8 @@ fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -
                 Some(results) => {
                     h1 { (figures::sentence(results)) }
                     (figures_of_messages(plan, results))
-                    p class="lead" { (headline) }
+                    @let miss = expect::miss(plan, outcome).map(|miss| miss.problem(plan));
+                    p class="lead" { (miss.as_deref().unwrap_or(headline)) }
                     (list("figures minor", story::metrics(recording, plan, outcome)))
                 }
                 None => {
@@ -226,7 +227,7 @@ fn topics(plan: &Plan, outcome: &Outcome) -> Html {
                     }
                 }
             } }
-            @if let Some(scaling) = figures::scaling(plan) { p class="small" { (scaling) } }
+            p class="small" { (figures::assumptions(plan).join(" ")) }
         }
     }
 }

@@ -133,7 +133,7 @@ impl Recording {
         };
         if is_beyond {
             self.traffic.edge(next.t);
-            self.history = Some(CausalHistory::of(&self.recent, Some(miss.node())));
+            self.history = Some(CausalHistory::of(&self.recent, miss.node()));
         }
     }
 
@@ -162,6 +162,9 @@ impl Recording {
         // The healing does not bring a destroyed machine back.
         let is_for_good = matches!(timed.fault, Fault::Crash { disk: DiskFate::Destroyed, .. });
         let to = span.to.filter(|to| *to > from && !is_for_good).unwrap_or(planned);
+        // A node may start again long before the healing.
+        let has_restart = matches!(timed.fault, Fault::Crash { .. } | Fault::Leave { .. });
+        let to = if has_restart { to.min(planned) } else { to };
         Some((from, to.min(self.end).max(from)))
     }
 

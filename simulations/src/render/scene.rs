@@ -2,17 +2,19 @@
 //!
 //! Times are in ms, those of messages in µs. Lists of times hold differences.
 
+mod bands;
 mod planes;
 
 use std::collections::BTreeMap;
 
-use grapevine_engine::BlockedLinks;
 use serde::Serialize;
 
+pub(super) use self::bands::FaultBand;
+use self::bands::bands;
 use self::planes::{HeatPlanes, heat};
 use crate::expect;
 use crate::outcome::Outcome;
-use crate::plan::{Fault, Plan};
+use crate::plan::Plan;
 use crate::render::answers::Topic;
 use crate::render::describe;
 
@@ -84,33 +86,6 @@ struct Group {
     nodes: Vec<usize>,
 }
 
-/// A fault, drawn as a band.
-#[derive(Debug, Serialize)]
-pub(super) struct FaultBand {
-    /// Class, for the colour.
-    pub c: &'static str,
-    /// Name.
-    pub label: String,
-    /// Description.
-    pub text: String,
-    /// Row. Faults with one cause share a row, and no cause covers another.
-    pub row: usize,
-    /// Number of faults with its cause.
-    pub times: usize,
-    /// Whether the name of the cause is beside this fault.
-    pub names: bool,
-    /// Start.
-    pub a: u64,
-    /// End.
-    pub b: u64,
-    /// Affected nodes; empty: all.
-    pub nodes: Vec<usize>,
-    /// For each gap between lanes: 0 open, 1 blocked, 2 blocked downwards, 3 blocked upwards.
-    pub gaps: Vec<u8>,
-    /// For each node: the nodes that its messages do not reach.
-    pub blocked: Vec<String>,
-}
-
 /// A view with its own colour.
 #[derive(Debug, Serialize)]
 pub(super) struct ViewName {
@@ -160,7 +135,8 @@ struct Broken {
     until: f64,
     /// `None`: no single node broke the rule, or the node is unknown.
     node: Option<usize>,
-    rule: String,
+    /// The words at its mark.
+    label: String,
 }
 
 /// Converts ns to ms.
@@ -227,7 +203,10 @@ impl Scene {
                 .collect(),
             broken: broken(plan, outcome),
             lookups: recording.answers.topics(),
-            gossip: outcome.violation.is_some() || !is_only_about_messages(plan),
+            gossip: match expect::missed(plan, outcome) {
+                Some(promise) => promise.figure.is_none(),
+                None => outcome.violation.is_some() || !is_only_about_messages(plan),
+            },
         }
     }
 
@@ -240,19 +219,32 @@ impl Scene {
 
 fn broken(plan: &Plan, outcome: &Outcome) -> Option<Broken> {
     let violation = outcome.violation.as_ref()?;
-    let repair = expect::miss(plan, outcome).and_then(|miss| miss.repair());
+    let miss = expect::miss(plan, outcome);
+    let repair = miss.as_ref().and_then(|miss| miss.repair());
+    let label = match miss.as_ref().and_then(|miss| miss.incident()) {
+        Some(incident) => format!("Messages are {}", expect::in_words(incident.harm)),
+        None => format!("{} breaks here", violation.rule),
+    };
     Some(Broken {
         t: violation.at.as_secs_f64() * 1e3,
         until: repair.map_or(violation.at, |(_, at)| at).as_secs_f64() * 1e3,
         node: violation.node,
-        rule: violation.rule.clone(),
+        label,
     })
 }
 
-/// Whether a plan has an operator's topics and no others, as those of `what-if` have.
+/// Whether a plan has an operator's topics, and expects nothing of lookups.
 pub(super) fn is_only_about_messages(plan: &Plan) -> bool {
-    let has_named_topics = plan.broker.as_ref().is_some_and(|broker| broker.deployment.is_some());
-    has_named_topics && plan.workload.churn == 0.0 && plan.workload.initial == 0
+    let expect = &plan.expect;
+    let of_lookups = [
+        expect.lookups_agree,
+        expect.phantom_max,
+        expect.staleness_p50,
+        expect.staleness_p99,
+        expect.staleness_max,
+    ];
+    let has_users_topics = plan.broker.as_ref().is_some_and(|broker| broker.has_users_topics());
+    has_users_topics && of_lookups.iter().all(Option::is_none)
 }
 
 /// `zone b` or `region b`, or nothing.
@@ -330,75 +322,6 @@ fn coded(states: &[(u64, ViewState)], codes: &BTreeMap<u64, i64>) -> Vec<i64> {
         }
     }
     flat
-}
-
-/// By fault: its `row`, `times` and `names`.
-fn rows(recording: &Recording, plan: &Plan) -> BTreeMap<usize, (usize, usize, bool)> {
-    let mut ends = Vec::new();
-    let mut rows = BTreeMap::new();
-    for cause in story::causes(recording, plan) {
-        let row = ends.iter().position(|end| *end <= cause.from).unwrap_or(ends.len());
-        ends.resize(ends.len().max(row + 1), 0);
-        // A short cause needs room for its name, which is behind its last fault.
-        ends[row] = cause.to.max(cause.from + recording.end / 12);
-        let last =
-            cause.faults.iter().max_by_key(|it| recording.span(plan, **it).map(|span| span.1));
-        rows.extend(
-            cause.faults.iter().map(|it| (*it, (row, cause.faults.len(), Some(it) == last))),
-        );
-    }
-    rows
-}
-
-fn bands(recording: &Recording, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> {
-    let mut bands = Vec::new();
-    for (index, (row, times, names)) in rows(recording, plan) {
-        let timed = &plan.faults[index];
-        let (from, to) = recording.span(plan, index).unwrap_or_default();
-        let mut gaps = Vec::new();
-        let mut blocked = Vec::new();
-        if let Fault::Partition(partition) = &timed.fault {
-            let blocked_links = BlockedLinks::of(partition, plan.nodes);
-            let blocks = |from, to| blocked_links.contains(from, to);
-            gaps = lanes
-                .windows(2)
-                .map(|pair| match (blocks(pair[0], pair[1]), blocks(pair[1], pair[0])) {
-                    (false, false) => 0,
-                    (true, true) => 1,
-                    (true, false) => 2,
-                    (false, true) => 3,
-                })
-                .collect();
-            if plan.nodes <= LANES_MAX {
-                blocked = (0..plan.nodes)
-                    .map(|node| (0..plan.nodes).filter(|to| blocks(node, *to)).collect::<Vec<_>>())
-                    .map(
-                        |far| {
-                            if far.is_empty() { String::new() } else { describe::all_nodes(&far) }
-                        },
-                    )
-                    .collect();
-            }
-        }
-        bands.push(FaultBand {
-            c: timed.fault.class().names().0,
-            label: if gaps.is_empty() || timed.label.contains("partition") {
-                timed.label.clone()
-            } else {
-                format!("partition: {}", timed.label)
-            },
-            text: describe::sentence(&describe::fault(timed, plan)),
-            row,
-            times,
-            names,
-            a: ms(from),
-            b: ms(to),
-            nodes: describe::touched(&timed.fault),
-            gaps,
-            blocked,
-        });
-    }
-    bands
 }
 
 /// Differences between consecutive times.

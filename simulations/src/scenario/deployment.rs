@@ -7,11 +7,14 @@ use grapevine_broker::Policies;
 use super::error::Checked;
 use super::expand::variant;
 use super::key::Key;
+use super::node_config::{NEEDS_TOPICS, NodeConfig};
 use super::nodes::NodeSet;
-use crate::plan::{BrokerPlan, Deployment, Durability, Everything, NamedTopic, NodeSettings};
+use crate::plan::{
+    BrokerPlan, ClientPlaces, Deployment, Durability, Everything, NamedTopic, NodeSettings,
+};
 
 /// The keys of the random load, with what takes their place.
-const OF_RANDOM_LOAD: [(&str, &str); 23] = [
+const OF_RANDOM_LOAD: [(&str, &str); 22] = [
     ("everything", "it draws a topic and its policies itself"),
     ("publish", "give each topic a rate"),
     ("channels", "name the channels of each topic"),
@@ -33,13 +36,21 @@ const OF_RANDOM_LOAD: [(&str, &str); 23] = [
     ("max_in_flight", "their deliveries are not paced"),
     ("fixed_consumers", "their consumers ask a lookup"),
     ("services", "their consumers run from the start"),
-    ("safety", "set min_replicas"),
     ("hands_over", "draining nodes always hand them over"),
 ];
 
 /// The keys that need named topics.
-const OF_NAMED_TOPICS: [&str; 5] =
-    ["policies", "node", "consumer_lag", "replication_timeout", "mem_queue_size"];
+const OF_NAMED_TOPICS: [&str; 9] = [
+    "policies",
+    "node",
+    "consumer_lag",
+    "replication_timeout",
+    "mem_queue_size",
+    "stop_wait",
+    "publishers_at",
+    "local_publishers",
+    "consumers_at",
+];
 
 /// The keys that `everything` draws itself, or that its rules cannot judge.
 const NOT_WITH_EVERYTHING: [&str; 14] = [
@@ -66,13 +77,17 @@ pub(crate) const CONSUMER_LAG: Duration = Duration::from_secs(1);
 pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Checked<BrokerPlan> {
     if table.get("topic").items().next().is_none() {
         for name in OF_NAMED_TOPICS {
-            table.get(name).only_if(false, "it needs topics by name: add [[broker.topic]]")?;
+            table.get(name).only_if(false, NEEDS_TOPICS)?;
         }
+        let safety = table.get("safety");
+        safety.require(safety.string().is_none_or(|it| it == "sometimes"), NEEDS_TOPICS)?;
         return with_everything(table, node_set, broker);
     }
     for (name, instead) in OF_RANDOM_LOAD {
         table.get(name).only_if(false, format!("it does not go with named topics: {instead}"))?;
     }
+    let config = NodeConfig::of(table)?;
+    let broker = config.apply_to(broker);
     let message = "a gateway follows the nodes itself: leave this key out";
     for name in ["consumer_poll", "consumer_max_in_flight"] {
         table.get(name).only_if(!broker.gateway, message)?;
@@ -81,14 +96,26 @@ pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Ch
     let policies = grapevine_syntax::parse_policies(text);
     let policies = policies.or_else(|why| table.get("policies").refuse(why))?;
     let topics = table.get("topic");
-    let topics = topics.items().map(|it| topic(&it, node_set, &policies, broker.replicas));
+    let topics = topics.items().map(|it| {
+        let by_rules = config.replicas_of(it.get("name").string().unwrap_or_default());
+        topic(&it, node_set, &policies, by_rules.unwrap_or(broker.replicas))
+    });
     let deployment = Deployment {
         topics: topics.collect::<Checked<_>>()?,
         policies: text.to_owned(),
         nodes: nodes(&table.get("node"), node_set, &broker)?,
         consumer_lag: table.or("consumer_lag", CONSUMER_LAG),
-        replication_timeout: table.or("replication_timeout", Duration::from_secs(1)),
-        mem_queue_size: table.or("mem_queue_size", 10_000),
+        replication_timeout: config
+            .get("replication_timeout", |it| it.replication_timeout)
+            .unwrap_or_else(|| table.or("replication_timeout", Duration::from_secs(1))),
+        mem_queue_size: config
+            .get("mem_queue_size", |it| it.mem_queue_size)
+            .unwrap_or_else(|| table.or("mem_queue_size", 10_000)),
+        stop_wait: config
+            .get("stop_wait", |it| it.stop_wait)
+            .unwrap_or_else(|| table.of("stop_wait")),
+        places: places(table, node_set)?,
+        ignored: config.ignored(),
     };
     Ok(BrokerPlan {
         publish: 0.0,
@@ -97,6 +124,17 @@ pub(super) fn add(table: &Key<'_>, node_set: &NodeSet, broker: BrokerPlan) -> Ch
         timeout: table.or("timeout", 0.0),
         deployment: Some(deployment),
         ..broker
+    })
+}
+
+fn places(table: &Key<'_>, node_set: &NodeSet) -> Checked<ClientPlaces> {
+    let are_publishers_local = table.get("local_publishers").flag().unwrap_or(false);
+    let everywhere = are_publishers_local.then(|| Vec::from_iter(0..node_set.nodes));
+    let publishers = node_set.select_some(&table.get("publishers_at"))?.or(everywhere);
+    Ok(ClientPlaces {
+        publishers: publishers.unwrap_or_default(),
+        are_publishers_local,
+        consumers: node_set.select_some(&table.get("consumers_at"))?.unwrap_or_default(),
     })
 }
 

@@ -104,7 +104,7 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
         has_balancer: cluster.get("balancer").flag().unwrap_or(false) || drawn.has_balancer,
         starts,
         strangers: node_set.select(&cluster.get("strangers"))?.unwrap_or_default(),
-        wan_nodes: node_set.select(&cluster.get("wan_nodes"))?.unwrap_or_default(),
+        wan_nodes: wan_nodes(&file, node_set)?,
         change_key: cluster.get("change_key").draw(),
         regions: node_set.regions.clone().into_iter().collect(),
         zones: node_set.zones.clone().into_iter().collect(),
@@ -122,6 +122,13 @@ pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan
         link: context.link,
         link_rules: context.rules,
     })
+}
+
+fn wan_nodes(file: &Key<'_>, node_set: &NodeSet) -> Checked<Vec<usize>> {
+    if file.get("broker").get("gossip_profile").string() == Some("wan") {
+        return Ok((0..node_set.nodes).collect());
+    }
+    Ok(node_set.select(&file.get("cluster").get("wan_nodes"))?.unwrap_or_default())
 }
 
 /// The faults of the `[[fault]]` tables, without those of other variants than the run's.

@@ -38,10 +38,11 @@ use std::time::Duration;
 use serde_json::Value as Schema;
 use toml::Value;
 
-use super::drawn::{Drawn, Jump, When};
+use super::drawn::{Drawn, Jump, PlanRng, When};
 use super::error::{Checked, KeyError};
 use super::faults::{cloned_name, disk_fate};
 use super::key::{ALIASES, Key};
+use super::node_config;
 use super::nodes::Nodes;
 
 /// The JSON Schema of scenario files.
@@ -50,8 +51,60 @@ pub const SCHEMA: &str = include_str!("../../scenarios/schema.json");
 pub(super) static ROOT: LazyLock<Schema> =
     LazyLock::new(|| serde_json::from_str(SCHEMA).expect("a test reads it"));
 
+/// The list of a table's keys that only Grapevine's own scenarios need. They are accepted, but not
+/// offered.
+const FOR_DEVELOPERS: &str = "x-for-developers";
+
+/// The schema without the keys for developers.
+pub fn schema_for_users() -> Schema {
+    let mut root = ROOT.clone();
+    let mut definitions = root["$defs"].take();
+    hide_keys(&mut root);
+    let mut used = serde_json::Map::new();
+    let mut text = root.to_string();
+    // A definition may need others, so this goes on until the text names no new one.
+    while let Some(name) = definitions.as_object().and_then(|all| {
+        let is_named = |name: &&String| text.contains(&format!("\"#/$defs/{name}\""));
+        all.keys().filter(|name| !used.contains_key(*name)).find(is_named).cloned()
+    }) {
+        let mut definition = definitions[&name].take();
+        hide_keys(&mut definition);
+        text += &definition.to_string();
+        used.insert(name, definition);
+    }
+    root["$defs"] = used.into();
+    root
+}
+
+fn hide_keys(table: &mut Schema) {
+    let Some(hidden) = table.as_object_mut().and_then(|it| it.remove(FOR_DEVELOPERS)) else {
+        return;
+    };
+    if let Some(keys) = table["properties"].as_object_mut() {
+        keys.retain(|name, _| !is_listed(&hidden, name));
+    }
+    // Editors must not mark them in a built-in scenario.
+    table["additionalProperties"] = true.into();
+}
+
+fn is_listed(list: &Schema, name: &str) -> bool {
+    list.as_array().is_some_and(|all| all.iter().any(|it| it == name))
+}
+
+/// Checks all keys of a file, except those that the reader of a node checks.
+pub(super) fn check_file(file: &Value) -> Checked {
+    let mut file = file.clone();
+    if let Some(broker) = file.get_mut("broker") {
+        let settings = node_config::settings_in(broker);
+        if let Some(table) = broker.as_table_mut() {
+            table.retain(|key, _| !settings.contains_key(key));
+        }
+    }
+    check(&Key::root(&file, PlanRng { seed: 0, end: None }), &ROOT)
+}
+
 /// Finds the first key that is unknown, is missing, or has a value of another type.
-pub(super) fn check(key: &Key<'_>, schema: &Schema) -> Checked {
+fn check(key: &Key<'_>, schema: &Schema) -> Checked {
     let Some(value) = key.value() else { return Ok(()) };
     if let Some(name) = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
         return match parse(name, value) {
@@ -141,7 +194,8 @@ fn check_table(key: &Key<'_>, table: &toml::Table, schema: &Schema) -> Checked {
         let known = known.or(schema.get("additionalProperties").filter(|it| it.is_object()));
         let Some(known) = known else {
             let names = schema["properties"].as_object().into_iter().flat_map(|it| it.keys());
-            let names = Vec::from_iter(names.map(String::as_str));
+            let offered = names.filter(|name| !is_listed(&schema[FOR_DEVELOPERS], name));
+            let names = Vec::from_iter(offered.map(String::as_str));
             return Err(KeyError::unknown_key(key.get(name).path(), name, &names));
         };
         check(&key.get(name), known)?;

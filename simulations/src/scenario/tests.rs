@@ -482,6 +482,7 @@ fn the_schema_has_the_words_and_the_keys_that_the_program_reads() {
         include_str!("faults.rs"),
         include_str!("key.rs"),
         include_str!("links.rs"),
+        include_str!("node_config.rs"),
         include_str!("nodes.rs"),
         include_str!("partition.rs"),
         include_str!("../scenario.rs"),

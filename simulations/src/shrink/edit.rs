@@ -117,6 +117,8 @@ fn renumbered(plan: &Plan, new: Renumber<'_>, count: usize) -> Plan {
         *consumers = (*consumers).min(count.max(1));
         if let Some(deployment) = deployment {
             deployment.nodes = kept(&deployment.nodes, new);
+            deployment.places.publishers = moved(&deployment.places.publishers, new);
+            deployment.places.consumers = moved(&deployment.places.consumers, new);
             for topic in &mut deployment.topics {
                 topic.backlog = kept(&topic.backlog, new);
                 topic.unreplicated = kept(&topic.unreplicated, new);

@@ -2,6 +2,7 @@
 //!
 //! The search removes tables and keys, and runs what is left. It keeps the settings of the nodes.
 //! Without its replicas any cluster loses messages, but that would explain nothing about this one.
+//! It also keeps the cause: a setting that mends the file must mend the shorter one.
 
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,7 @@ use super::{Shrunk, breaks};
 use crate::execute::Execute;
 use crate::expect;
 use crate::plan::Plan;
+use crate::remedy::Remedy;
 use crate::scenario::{Scenario, span, with_listed_faults};
 
 /// No fault gets shorter than this.
@@ -44,10 +46,13 @@ pub fn shrink_file(
         return None;
     }
     let best = Shrunk { plan, outcome, text: None, runs: 1, is_complete: true };
-    let mut search = Search { scenario: scenario.clone(), file, best, rule, execute, deadline };
+    let scenario = scenario.clone();
+    let remedies = Vec::new();
+    let mut search = Search { scenario, file, best, rule, remedies, execute, deadline };
 
     // What helps a reader most comes first, because the time may run out.
     search.drop_other_expectations();
+    search.remedies = Remedy::all(&search.scenario, seed, execute).collect();
     search.list_drawn_faults();
     search.drop_items(&["fault"], 0);
     search.drop_topics();
@@ -64,6 +69,8 @@ struct Search<'a> {
     file: Value,
     best: Shrunk,
     rule: &'a str,
+    /// The settings with which it passes.
+    remedies: Vec<Remedy>,
     execute: &'a Execute<'a>,
     /// `None`: beyond the range of the clock.
     deadline: Option<Instant>,
@@ -85,7 +92,7 @@ impl Search<'_> {
         self.best.plan = plan;
     }
 
-    /// Keeps a change if the file still breaks the same rule.
+    /// Keeps a change if the file still breaks the same rule, and the same settings mend that.
     fn accepts(&mut self, change: impl FnOnce(&mut Value) -> Option<()>) -> bool {
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             self.best.is_complete = false;
@@ -95,7 +102,8 @@ impl Search<'_> {
         if !is_same_run(&plan, &self.best.plan) {
             self.best.runs += 1;
             let outcome = (self.execute)(&plan, None);
-            if !breaks(&outcome, self.rule) {
+            let helps = |remedy: &Remedy| remedy.helps(&scenario, plan.seed, self.execute);
+            if !breaks(&outcome, self.rule) || !self.remedies.iter().all(helps) {
                 return false;
             }
             self.best.outcome = outcome;
@@ -217,6 +225,9 @@ impl Search<'_> {
 fn is_same_run(one: &Plan, other: &Plan) -> bool {
     let plain = |plan: &Plan| {
         let mut plan = Plan { name: String::new(), ..plan.clone() };
+        if let Some(deployment) = plan.broker.as_mut().and_then(|it| it.deployment.as_mut()) {
+            deployment.ignored.clear();
+        }
         for fault in &mut plan.faults {
             fault.group = 0;
             fault.label.clear();

@@ -73,9 +73,8 @@ pub(crate) fn advice(cluster: &Cluster, played: &[Played]) -> Vec<String> {
             outage.circumstance()
         ));
     }
-    if let Some((_, outage)) = worst(|it| it.message_wait_s as u64) {
-        advice.extend(of_waits(cluster, played, outage));
-    }
+    advice.extend(of_cut_consumers(played));
+    advice.extend(of_waits(cluster, played));
     if let Some((count, outage)) = worst(|it| it.delivered_twice) {
         advice.push(of_duplicates(cluster, outage, count));
     }
@@ -94,12 +93,31 @@ fn with_safety(cluster: &Cluster, safety: Safety) -> Cluster {
     changed
 }
 
-/// Recommends a gateway, if that at least halves the longest wait of a message.
-fn of_waits(cluster: &Cluster, played: &[Played], outage: &Outage) -> Option<String> {
+fn wait_of(played: &Played) -> f64 {
+    played.results().map_or(0.0, |results| results.total.message_wait_s)
+}
+
+/// Names a cut in which messages wait for as long as it lasts.
+fn of_cut_consumers(played: &[Played]) -> Option<String> {
+    let waits_for_healing =
+        |it: &&Played| it.outage.cut_for().is_some_and(|cut| wait_of(it) >= cut.as_secs_f64());
+    let cut = played.iter().find(waits_for_healing)?;
+    Some(format!(
+        "Messages wait for the healing {}, because one side has no consumers.",
+        cut.outage.circumstance()
+    ))
+}
+
+/// Recommends a gateway, if that at least halves the longest wait for a lookup.
+fn of_waits(cluster: &Cluster, played: &[Played]) -> Option<String> {
     if cluster.has_gateway() {
         return None;
     }
-    let wait = played.iter().find(|it| it.outage == *outage)?.results()?.total.message_wait_s;
+    let is_of_lookups =
+        |it: &&Played| it.outage.cut_for().is_none() && it.outage.kind() != Kind::PowerCut;
+    let all = played.iter().rev().filter(is_of_lookups);
+    let worst = all.max_by_key(|it| wait_of(it) as u64).filter(|it| wait_of(it) >= 1.0)?;
+    let (outage, wait) = (&worst.outage, wait_of(worst));
     let mut changed = cluster.clone();
     changed.set_gateways(true);
     let shorter = figures_with(&changed, outage)?.message_wait_s;

@@ -110,6 +110,8 @@ pub struct Settings {
     pub replication_timeout: Duration,
     /// `-drain-on-stop`.
     pub drain_on_stop: Duration,
+    /// `-stop-wait`.
+    pub stop_wait: Duration,
     /// `-mem-queue-size`.
     pub mem_queue_size: u64,
 }
@@ -126,6 +128,16 @@ impl Cluster {
 
     pub(crate) fn has_gateway(&self) -> bool {
         self.nodes.iter().any(|node| node.has_gateway)
+    }
+
+    /// The nodes beside which consumers run: those with gateways, or else the first of each zone.
+    pub(crate) fn places_of_consumers(&self) -> Vec<usize> {
+        let has_gateway = self.has_gateway();
+        let has_consumers = |index: &usize| match &self.nodes[*index] {
+            node if has_gateway => node.has_gateway,
+            node => self.nodes[..*index].iter().all(|earlier| earlier.zone != node.zone),
+        };
+        (0..self.nodes.len()).filter(has_consumers).collect()
     }
 
     /// Gives each node a gateway, or takes them all away.

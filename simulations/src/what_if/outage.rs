@@ -137,6 +137,11 @@ impl Outage {
         &self.name
     }
 
+    /// Its length, if it is a partition.
+    pub(super) fn cut_for(&self) -> Option<Duration> {
+        matches!(self.kind, Kind::CutNode | Kind::CutZone).then_some(self.cut_for)
+    }
+
     /// The nodes that it hits.
     pub(super) fn nodes(&self) -> &[usize] {
         &self.nodes
@@ -185,7 +190,7 @@ impl Outage {
 
     /// The tables `[[fault]]` and `[run]` of its scenario. `nodes`: its nodes as that names them.
     pub(super) fn tables(&self, cluster: &Cluster, nodes: &str) -> String {
-        let down = cluster.settings.drain_on_stop + RESTART;
+        let down = cluster.settings.drain_on_stop + cluster.settings.stop_wait + RESTART;
         let gap = down + RESTART_GAP;
         let (fault, lasts) = match self.kind {
             Kind::LoseNode | Kind::LoseZone => (

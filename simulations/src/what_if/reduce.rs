@@ -62,6 +62,7 @@ pub(crate) fn reduce(mut cluster: Cluster, wanted: &[usize]) -> Result<Cluster, 
         cluster.notes.push(format!("Failovers begin after {time}, so real messages wait longer."));
     }
     settings.drain_on_stop = settings.drain_on_stop.min(DRAIN_MAX);
+    settings.stop_wait = settings.stop_wait.min(DRAIN_MAX);
     settings.repair_after = settings.repair_after.min(REPAIR_AFTER_MAX);
     Ok(cluster)
 }

@@ -85,6 +85,9 @@ fn of_broker(cluster: &Cluster, outage: &Outage) -> String {
     add("replication_timeout", time(settings.replication_timeout));
     add("drain_on_stop", time(settings.drain_on_stop));
     add("mem_queue_size", number(settings.mem_queue_size));
+    add("stop_wait", time(settings.stop_wait));
+    add("publishers_at", "all".into());
+    add("consumers_at", selection(cluster, &cluster.places_of_consumers()));
     add("consumers", 1.into());
     if cluster.has_gateway() {
         add("gateway", true.into());

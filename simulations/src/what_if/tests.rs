@@ -25,6 +25,7 @@ fn cluster(replicas: usize, durability: Durability) -> Cluster {
             repair_after: Duration::from_secs(300),
             replication_timeout: Duration::from_secs(1),
             drain_on_stop: Duration::ZERO,
+            stop_wait: Duration::ZERO,
             mem_queue_size: 10_000,
         },
         notes: Vec::new(),

@@ -83,7 +83,8 @@ fn a_missed_deadline_names_the_packet_that_the_last_node_received() {
         let mut trace = Trace::default();
         execute(&plan, Some(&mut trace));
         let record = trace.records.iter().find(|record| record.i == repair.event).unwrap();
-        assert_eq!((record.n, Duration::from_nanos(record.t)), (Some(miss.node() as u32), at));
+        let node = miss.node().map(|it| it as u32);
+        assert_eq!((record.n, Duration::from_nanos(record.t)), (node, at));
         assert!(matches!(record.what, What::Recv { id, .. } if id == repair.packet.unwrap().id));
     }
 }

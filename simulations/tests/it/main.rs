@@ -9,4 +9,5 @@ mod page;
 mod plans;
 mod replays;
 mod scenarios;
+mod users;
 mod world;

@@ -32,6 +32,8 @@ pub(super) enum Action {
     /// Kills a node, and removes its files.
     LoseDisk(usize),
     Stop(usize),
+    /// Waits for the end of a node that stops, and removes its files.
+    Discard(usize),
     Start(usize),
     Freeze(usize),
     Resume(usize),

@@ -164,6 +164,10 @@ impl LocalCluster {
                 Action::Kill(node) => self.nodes[node].kill().await?,
                 Action::LoseDisk(node) => self.nodes[node].lose_disk().await?,
                 Action::Stop(node) => self.nodes[node].ask_to_stop(),
+                Action::Discard(node) => {
+                    self.nodes[node].stopped().await;
+                    self.nodes[node].lose_disk().await?;
+                }
                 Action::Start(node) => {
                     self.nodes[node].start(&self.seeds, self.folder_handle.try_clone()?).await?;
                 }

@@ -47,7 +47,8 @@ impl Scenario {
         if !unsupported.is_empty() {
             return Err(format!(
                 "{name}: only the simulator can play {}\nReal nodes play the faults partition, \
-                 cut, heal, kill, stop, start, restart, rolling_restart, freeze and resume.",
+                 cut, heal, kill, stop, start, restart, rolling_restart, replace, freeze and \
+                 resume.",
                 unsupported.join(", ")
             ));
         }
@@ -90,6 +91,11 @@ impl Scenario {
         steps::first_nodes(&self.plan)
     }
 
+    /// Whether it describes its nodes with the keys of their config file.
+    pub(super) fn has_named_topics(&self) -> bool {
+        self.deployment().is_some()
+    }
+
     fn deployment(&self) -> Option<&Deployment> {
         self.plan.broker.as_ref()?.deployment.as_ref()
     }
@@ -116,12 +122,17 @@ impl Scenario {
         flags.push(time("takeover-after", broker.takeover_after));
         flags.push(time("repair-after", broker.repair_after));
         flags.push(time("drain-on-stop", broker.drain_on_stop));
+        flags.push(time("stop-wait", broker.stop_wait()));
 
         let mut durability = broker.durability;
         let mut min_replicas = broker.min_replicas;
         if let Some(deployment) = &broker.deployment {
             durability = deployment.nodes[node].durability;
             min_replicas = deployment.nodes[node].min_replicas;
+            flags.extend(broker.forget_after.map(|it| time("forget-after", it)));
+            if broker.has_safety {
+                flags.push("-safety=machine".to_owned());
+            }
             flags.push(time("replication-timeout", deployment.replication_timeout));
             if self.is_checked {
                 flags.push(format!("-mem-queue-size={}", deployment.mem_queue_size));
@@ -130,8 +141,9 @@ impl Scenario {
             std::fs::write(&policy_file, &deployment.policies)?;
             flags.push(format!("-policy-file={}", policy_file.display()));
         }
-        // The user's `-safety` stands for these three, and a node refuses a contradiction.
-        if safety == Safety::Process {
+        // With a random load, the user's `-safety` stands for these three, and a node refuses a
+        // contradiction.
+        if safety == Safety::Process || self.has_named_topics() {
             let durability = match durability {
                 Durability::Memory => "memory",
                 Durability::Kernel => "os",
@@ -249,6 +261,7 @@ impl Scenario {
             sleep_until(start + step.at()).await;
             if let Some(clients) = &mut clients {
                 clients.note_drops(cluster).await;
+                clients.note_surroundings(step.surroundings());
             }
             let began = Instant::now();
             cluster.note_exits();
@@ -261,7 +274,8 @@ impl Scenario {
             let deadline =
                 start + steps.get(index + 1).map_or(self.plan.end + SETTLING_MAX, Step::at);
             let mut lookups = cluster.settle(None, deadline).await;
-            with_topics.retain(|node| !step.actions().contains(&Action::LoseDisk(*node)));
+            let wipes = |node| [Action::LoseDisk(node), Action::Discard(node)];
+            with_topics.retain(|node| !wipes(*node).iter().any(|it| step.actions().contains(it)));
             let new_nodes = &NodeSet::from_iter(lookups.members().keys().copied()) - &with_topics;
             if !new_nodes.is_empty() {
                 self.create_topics(cluster, &new_nodes).await?;

@@ -1,5 +1,6 @@
 //! The command line of `grapevine cluster`, and the flags of the nodes that follow from it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser};
 use grapevine_config::go_flags::{self, Words};
 use grapevine_config::values::{count, duration};
-use grapevine_config::{Invocation, Options, OptionsError, Safety, ServerOptions as _};
+use grapevine_config::{Invocation, Options, OptionsError, Safety, ServerOptions as _, file};
 use grapevine_node::preflight;
 use grapevine_process::terminal;
 use grapevine_replication::REPLICAS_MAX;
@@ -126,7 +127,15 @@ impl Setup {
 
     fn check(words: Words) -> Result<Self, String> {
         let flags: ClusterFlags = go_flags::values(&words.flags).map_err(|it| it.to_string())?;
-        let mode = mode_of(&flags, |name| words.flags.iter().any(|(given, _)| given == name))?;
+        let mut node_flags = Vec::new();
+        for (name, value) in &words.flags {
+            if matches!(name.as_str(), "safety" | "replicas" | "policy-file") {
+                node_flags.push(format!("-{name}={value}"));
+            }
+        }
+        node_flags.extend(words.rest);
+        let is_given = |name: &str| words.flags.iter().any(|(given, _)| given == name);
+        let mode = mode_of(&flags, &node_flags, is_given)?;
         let backups = backups::find(&flags.restore)?;
         let node_count = match &mode {
             _ if backups.len() > NODES_MAX => {
@@ -146,13 +155,6 @@ impl Setup {
             return Err(format!("-replicas must be 1 to {replicas_max} with {node_count} nodes"));
         }
 
-        let mut node_flags = Vec::new();
-        for (name, value) in &words.flags {
-            if matches!(name.as_str(), "safety" | "replicas" | "policy-file") {
-                node_flags.push(format!("-{name}={value}"));
-            }
-        }
-        node_flags.extend(words.rest);
         let node_options = check_node_flags(&node_flags)?;
         Ok(Self { flags, mode, node_count, backups, node_flags, node_options })
     }
@@ -221,7 +223,11 @@ impl Setup {
     }
 }
 
-fn mode_of(flags: &ClusterFlags, is_given: impl Fn(&str) -> bool) -> Result<Mode, String> {
+fn mode_of(
+    flags: &ClusterFlags,
+    node_flags: &[String],
+    is_given: impl Fn(&str) -> bool,
+) -> Result<Mode, String> {
     let refusal = match &flags.scenario {
         _ if is_given("restore") && ["nodes", "demo", "scenario"].into_iter().any(&is_given) => {
             "-restore starts one node for each backup, and takes no -nodes, -demo or -scenario"
@@ -229,7 +235,12 @@ fn mode_of(flags: &ClusterFlags, is_given: impl Fn(&str) -> bool) -> Result<Mode
         Some(_) if flags.demo => "-demo has its own faults, so it takes no -scenario",
         Some(_) if is_given("nodes") => "a scenario has its own nodes; use -set cluster.nodes=N",
         Some(name) => {
-            let scenario = Scenario::open(name, &flags.seed, &flags.set)?;
+            let mut scenario = Scenario::open(name, &flags.seed, &flags.set)?;
+            // A check compares two runs of the same cluster.
+            if flags.check && scenario.has_named_topics() && !node_flags.is_empty() {
+                let sets = [flags.set.clone(), as_keys(node_flags)?].concat();
+                scenario = Scenario::open(name, &flags.seed, &sets)?;
+            }
             let scenario = if flags.check { scenario.with_check()? } else { scenario };
             return Ok(Mode::Scenario(Box::new(scenario)));
         }
@@ -241,6 +252,31 @@ fn mode_of(flags: &ClusterFlags, is_given: impl Fn(&str) -> bool) -> Result<Mode
         None => return Ok(Mode::Demo(flags.duration)),
     };
     Err(refusal.to_owned())
+}
+
+/// The flags of nodes as arguments of `-set`.
+fn as_keys(node_flags: &[String]) -> Result<Vec<String>, String> {
+    let words = Words::split(&Options::command(), node_flags.to_vec());
+    let mut values = BTreeMap::<String, Vec<String>>::new();
+    for (name, value) in words.map_err(|error| format!("for the nodes: {error}"))?.flags {
+        let value = match name.as_str() {
+            // The paths in a scenario begin at its own folder.
+            "config" | "policy-file" => {
+                std::path::absolute(&value).map_or(value, |path| path.display().to_string())
+            }
+            _ => value,
+        };
+        let key = file::key(&name).or_else(|| (name == "config").then_some(name));
+        let Some(key) = key else { continue };
+        values.entry(key).or_default().push(value);
+    }
+    let set = |(key, mut values): (String, Vec<String>)| {
+        // Of the settings that are simulated, only this one is a list.
+        let value =
+            if key == "replicas" { values.join(",") } else { values.remove(values.len() - 1) };
+        format!("broker.{key}={}", serde_json::Value::from(value))
+    };
+    Ok(values.into_iter().map(set).collect())
 }
 
 /// Says where a flag belongs if it is one of a node.

@@ -258,6 +258,7 @@ impl Found {
             repair_after: self.greatest("repair_after", |it| it.repair_after),
             replication_timeout: self.greatest("replication_timeout", |it| it.replication_timeout),
             drain_on_stop: self.greatest("drain_on_stop", |it| it.drain_on_stop),
+            stop_wait: self.greatest("stop_wait", |it| it.stop_wait),
             mem_queue_size: self.greatest("mem_queue_size", |it| it.mem_queue_size),
         }
     }

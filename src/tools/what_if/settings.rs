@@ -6,7 +6,7 @@ use grapevine_remote::servers::{Servers, Unanswered};
 use http::Method;
 
 /// The keys of the settings, each with the unit of its answer.
-const SETTINGS: [(&str, &str); 13] = [
+const SETTINGS: [(&str, &str); 14] = [
     ("safety", ""),
     ("gateway_tcp_address", ""),
     ("sync_every", ""),
@@ -20,6 +20,7 @@ const SETTINGS: [(&str, &str); 13] = [
     ("repair_after", "ns"),
     ("replication_timeout", "ns"),
     ("drain_on_stop", "ns"),
+    ("stop_wait", "ns"),
 ];
 
 /// The settings of one node, as flags with their values.

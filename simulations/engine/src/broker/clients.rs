@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use self::library::ReadyCounts;
 use super::Subscription;
 use super::process::Answer;
+use super::stalls::Stalls;
 
 /// One consumer of one channel. It asks `/lookup` and connects to every listed node. With gateways
 /// it has a [session](super::gateways::Session) instead.
@@ -16,6 +17,8 @@ pub(crate) struct Consumer {
     pub(crate) channel: u32,
     /// RDY on each connection, unless it is a stock consumer.
     pub(crate) rdy: u64,
+    /// The node beside which it runs. `None`: it reaches every node.
+    pub(crate) place: Option<usize>,
     /// By node: the connection, or the attempt to get one.
     pub(crate) links: BTreeMap<usize, Link>,
     /// Set while it runs with a client library.
@@ -78,6 +81,7 @@ pub(crate) struct Clients {
     pub(crate) conns: BTreeMap<(usize, u64), Conn>,
     /// Whether the stock consumers have become fast ones, for the end of the run.
     pub(crate) are_fast: bool,
+    pub(crate) stalls: Stalls,
 }
 
 impl Clients {

@@ -65,9 +65,9 @@ impl Gateways {
         self.last_number
     }
 
-    /// The gateway that a consumer tries first. At the start, they are spread evenly.
-    pub(crate) fn first_choice(&self, consumer: u32, nodes: usize) -> usize {
-        self.last_used.get(&consumer).copied().unwrap_or(consumer as usize % nodes)
+    /// The gateway at which a consumer has had its last session.
+    pub(crate) fn last_used(&self, consumer: u32) -> Option<usize> {
+        self.last_used.get(&consumer).copied()
     }
 
     pub(crate) fn add_session(&mut self, key: SessionKey, session: Session) {

@@ -204,10 +204,15 @@ impl NamedTopics {
         publisher / self.publishers_per_topic as u32
     }
 
-    /// The node that a publisher tries first: its own, and after each error the next one.
-    pub(crate) fn first_choice(&self, publisher: u32) -> usize {
-        let errors = self.publishers[publisher as usize].errors;
-        (publisher as usize + errors) % self.deployment.nodes.len()
+    /// The nodes that a publisher uses, in the order in which it tries them. After each error, it
+    /// begins one further.
+    pub(crate) fn choices(&self, publisher: u32) -> Vec<usize> {
+        if let Some(node) = self.deployment.places.only_node_of(publisher) {
+            return vec![node];
+        }
+        let first = publisher as usize + self.publishers[publisher as usize].errors;
+        let count = self.deployment.nodes.len();
+        (0..count).map(|step| (first + step) % count).collect()
     }
 
     /// The number of publishers of all topics.
@@ -295,7 +300,9 @@ impl NamedTopics {
         let publisher = &mut self.publishers[publisher as usize];
         publisher.errors += 1;
         // Real clients would have sent the other messages side by side, and got the same error.
+        let node = publisher.queue.front().and_then(|number| observer.node_of(*number));
         for &number in &publisher.queue {
+            observer.sent_to(number, node);
             observer.refused(number, now);
         }
     }

@@ -1,21 +1,16 @@
-//! Follows each message as its publisher and its consumers see it, and sums up the [`Results`].
+//! Follows each message as its publisher and its consumers see it.
 //!
 //! The ledgers know what brokers are allowed to do. This only counts what they did, so it works for
 //! any mix of policies and settings. Times are in ns of the run.
+
+mod incidents;
+mod sums;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 
-use crate::results::{Figures, Results, Timeline, TopicResults};
-
 const NS_PER_S: u64 = 1_000_000_000;
-
-/// Most steps of a timeline. A page cannot show more.
-const STEPS_MAX: u64 = 600;
-
-/// Errors of sums must not turn a whole number into the next one.
-const ROUNDING: f64 = 1e-6;
 
 /// A message that a publisher wants to send.
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +73,11 @@ struct Message {
     sent_at: Option<u64>,
     acknowledged_at: Option<u64>,
     refused_at: Option<u64>,
+    /// The node of its last attempt, and that of its first error.
+    node: Option<usize>,
+    refused_by: Option<usize>,
+    /// The time and the node of the last fault that has met it in a process or on a disk.
+    last_hit: Option<(u64, usize)>,
     /// When the last of its channels finished it.
     finished_at: u64,
     /// Whether it must reach consumers. A repeat that `once` has discarded need not.
@@ -89,10 +89,12 @@ struct Message {
     /// Whether a rule has found it lost.
     is_known_lost: bool,
     is_under_replicated: bool,
-    is_duplicated: bool,
-    is_out_of_order: bool,
+    duplicated_at: Option<u64>,
+    out_of_order_at: Option<u64>,
     publisher_wait: u64,
+    /// Its longest wait for a consumer, and when that began.
     wait: u64,
+    waits_since: u64,
     channels: BTreeMap<u32, Progress>,
     places: Vec<Place>,
 }
@@ -117,58 +119,6 @@ impl Message {
             Place::Topic => true,
             Place::Disk => false,
         })
-    }
-}
-
-/// Sums of real messages, which are fractions where a run sends more messages than there are.
-#[derive(Clone, Copy, Debug, Default)]
-struct Sums {
-    acknowledged: f64,
-    lost: f64,
-    duplicated: f64,
-    out_of_order: f64,
-    refused: f64,
-    never_acknowledged: f64,
-    dropped: f64,
-    unfinished: f64,
-    under_replicated: f64,
-    publisher_wait: u64,
-    wait: u64,
-}
-
-impl Sums {
-    fn add(&mut self, message: &Message, fate: Fate) {
-        let weight_if = |counts: bool| if counts { message.new.weight } else { 0.0 };
-        let is_acknowledged = message.acknowledged_at.is_some();
-        self.acknowledged += weight_if(is_acknowledged);
-        self.lost += weight_if(fate == Fate::Lost);
-        self.duplicated += weight_if(message.is_duplicated);
-        self.out_of_order += weight_if(message.is_out_of_order);
-        self.refused += weight_if(message.refused_at.is_some() || !is_acknowledged);
-        self.never_acknowledged += weight_if(!is_acknowledged);
-        self.dropped += weight_if(fate == Fate::Dropped);
-        self.unfinished += weight_if(fate == Fate::Unfinished);
-        self.under_replicated += weight_if(message.is_under_replicated && is_acknowledged);
-        self.publisher_wait = self.publisher_wait.max(message.publisher_wait);
-        self.wait = self.wait.max(message.wait);
-    }
-
-    /// Rounds up, so that a part of a lost message does not look like none.
-    fn figures(&self) -> Figures {
-        let whole = |sum: f64| if sum > 0.0 { (sum - ROUNDING).ceil().max(1.0) as u64 } else { 0 };
-        Figures {
-            acknowledged: whole(self.acknowledged),
-            lost: whole(self.lost),
-            delivered_twice: whole(self.duplicated),
-            out_of_order: whole(self.out_of_order),
-            refused: whole(self.refused),
-            never_acknowledged: whole(self.never_acknowledged),
-            dropped: whole(self.dropped),
-            unfinished: whole(self.unfinished),
-            under_replicated: whole(self.under_replicated),
-            publisher_wait_s: seconds(self.publisher_wait),
-            message_wait_s: seconds(self.wait),
-        }
     }
 }
 
@@ -207,16 +157,20 @@ impl Observer {
             sent_at: None,
             acknowledged_at: None,
             refused_at: None,
+            node: None,
+            refused_by: None,
+            last_hit: None,
             finished_at: now,
             is_stored: false,
             is_destroyed: false,
             is_replayed: false,
             is_known_lost: false,
             is_under_replicated: false,
-            is_duplicated: false,
-            is_out_of_order: false,
+            duplicated_at: None,
+            out_of_order_at: None,
             publisher_wait: 0,
             wait: 0,
+            waits_since: now,
             channels: BTreeMap::new(),
             places: Vec::new(),
         });
@@ -233,6 +187,26 @@ impl Observer {
     pub(crate) fn sent(&mut self, number: u64, now: u64) {
         if let Some(message) = self.message(number) {
             message.sent_at.get_or_insert(now);
+        }
+    }
+
+    /// Notes the node of that attempt.
+    pub(crate) fn sent_to(&mut self, number: u64, node: Option<usize>) {
+        if let Some(message) = self.message(number) {
+            message.node = node;
+        }
+    }
+
+    pub(crate) fn node_of(&self, number: u64) -> Option<usize> {
+        self.messages[*self.indexes.get(&number)?].node
+    }
+
+    /// Notes messages that a fault meets at a node.
+    pub(crate) fn hit(&mut self, numbers: impl IntoIterator<Item = u64>, node: usize, now: u64) {
+        for number in numbers {
+            if let Some(message) = self.message(number) {
+                message.last_hit = Some((now, node));
+            }
         }
     }
 
@@ -262,6 +236,7 @@ impl Observer {
     pub(crate) fn refused(&mut self, number: u64, now: u64) {
         if let Some(message) = self.unacknowledged(number, now) {
             message.refused_at.get_or_insert(now);
+            message.refused_by = message.refused_by.or(message.node);
         }
     }
 
@@ -286,16 +261,21 @@ impl Observer {
         let Some(&index) = self.indexes.get(&received.number) else { return };
         let message = &mut self.messages[index];
         let progress = message.channels.entry(received.channel).or_default();
-        message.is_duplicated |= progress.is_processed;
+        if progress.is_processed {
+            message.duplicated_at.get_or_insert(now);
+        }
         progress.is_processed |= received.will_finish;
         if std::mem::replace(&mut progress.is_delivered, true) {
             return;
         }
         let since = message.acknowledged_at.unwrap_or(now).max(received.consumers_since);
         message.wait = message.wait.max(now.saturating_sub(since));
+        message.waits_since = since;
         if let Some(key) = message.new.key.filter(|_| received.is_ordered) {
             let latest = self.latest.entry((message.new.topic, key, received.channel)).or_default();
-            message.is_out_of_order |= index < *latest;
+            if index < *latest {
+                message.out_of_order_at.get_or_insert(now);
+            }
             *latest = index.max(*latest);
         }
     }
@@ -396,104 +376,12 @@ impl Observer {
             }
         }
     }
-
-    /// The fate of each message. Brokers count what they drop, and that is the oldest.
-    fn fates(&self) -> Vec<Fate> {
-        let mut dropped = self.dropped.clone();
-        let mut take_drop = |topic: u32, accepts: &dyn Fn(Option<u32>) -> bool| {
-            let mut queues = dropped.range_mut((topic, None)..=(topic, Some(u32::MAX)));
-            let queue = queues.rfind(|((_, of), left)| **left > 0 && accepts(*of));
-            queue.map(|(_, left)| *left -= 1).is_some()
-        };
-        let fate_of = |message: &Message| {
-            if message.is_known_lost {
-                return Fate::Lost;
-            }
-            let (topic, missing) = (message.new.topic, message.missing_channels());
-            // A topic counts a drop once, although all its channels then miss the message.
-            let is_gone = missing.len() > 1 && !missing.iter().any(|it| message.is_queued_for(*it));
-            if is_gone && !message.is_destroyed && take_drop(topic, &|of| of.is_none()) {
-                return Fate::Dropped;
-            }
-            let fates = missing.into_iter().map(|channel| {
-                let is_its = |of: Option<u32>| of.is_none() || channel.is_none() || of == channel;
-                if message.is_queued_for(channel) {
-                    Fate::Unfinished
-                } else if !message.is_destroyed && take_drop(topic, &is_its) {
-                    Fate::Dropped
-                } else if message.places.contains(&Place::Disk) {
-                    Fate::Unfinished
-                } else {
-                    Fate::Lost
-                }
-            });
-            fates.max().unwrap_or(Fate::Finished)
-        };
-        self.messages.iter().map(fate_of).collect()
-    }
-
-    /// Sums up a run that ends at `end`. `topics`: their names, by number.
-    pub(crate) fn results(&mut self, topics: Vec<String>, end: u64) -> Results {
-        let fates = self.fates();
-        let mut total = Sums::default();
-        let mut by_topic = vec![Sums::default(); topics.len()];
-        for (message, &fate) in self.messages.iter_mut().zip(&fates) {
-            let is_waiting = message.channels.values().any(|it| it.is_owed && !it.is_delivered);
-            if fate == Fate::Unfinished && is_waiting {
-                message.wait = end - message.acknowledged_at.unwrap_or(end);
-            }
-            total.add(message, fate);
-            // The topics that come and go with the weeks count only in the total.
-            if let Some(sums) = by_topic.get_mut(message.new.topic as usize) {
-                sums.add(message, fate);
-            }
-        }
-        let topics = topics.into_iter().zip(by_topic);
-        Results {
-            total: total.figures(),
-            topics: topics.map(|(name, it)| TopicResults { name, figures: it.figures() }).collect(),
-            timeline: self.timeline(&fates, end),
-            ..Results::default()
-        }
-    }
-
-    fn timeline(&self, fates: &[Fate], end: u64) -> Timeline {
-        let step_s = end.div_ceil(STEPS_MAX * NS_PER_S).max(1);
-        let step = |at: u64| (at / (step_s * NS_PER_S)) as usize;
-        let zeros = vec![0.0; step(end) + 1];
-        let mut acknowledged = zeros.clone();
-        let mut refused = zeros.clone();
-        let mut backlog = zeros;
-        for (message, fate) in self.messages.iter().zip(fates) {
-            let weight = message.new.weight;
-            if message.refused_at.is_some() || message.acknowledged_at.is_none() {
-                let at = message.refused_at.unwrap_or(message.added_at);
-                refused[step(at)] += weight / step_s as f64;
-            }
-            let Some(from) = message.acknowledged_at else { continue };
-            acknowledged[step(from)] += weight / step_s as f64;
-            let until = match fate {
-                Fate::Unfinished => None,
-                Fate::Finished | Fate::Dropped => Some(message.finished_at.max(from)),
-                Fate::Lost => Some(*self.ends.iter().find(|at| **at >= from).unwrap_or(&from)),
-            };
-            backlog[step(from)] += weight;
-            if let Some(until) = until {
-                backlog[step(until)] -= weight;
-            }
-        }
-        let mut sum = 0.0;
-        for change in &mut backlog {
-            sum += *change;
-            *change = if sum > ROUNDING { sum } else { 0.0 };
-        }
-        Timeline { step_s, acknowledged, refused, backlog }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::results::Figures;
 
     /// An observer of so many acknowledged messages of one key, each for two channels.
     fn acknowledged(count: u64, weight: f64) -> Observer {

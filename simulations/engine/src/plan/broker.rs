@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Deployment, Everything, JobPlan, ReplayPlan, StockConsumers, is_default};
+use super::{
+    CLIENT_STALL_MAX, Deployment, Everything, JobPlan, ReplayPlan, StockConsumers, is_default,
+};
 
 /// What an acknowledged message survives.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -177,11 +179,11 @@ impl BrokerPlan {
     /// `repair_after` of plans and scenarios from before it could be set.
     pub const FIRST_REPAIR_AFTER: Duration = Duration::from_secs(8);
 
-    /// The `--forget-after` of a node. Every second one has twice the time, so that the rules tell
-    /// the value that a node has announced from that of the node that waits for it.
+    /// The `--forget-after` of a node. With a random load, every second one has twice the time. So
+    /// the rules tell the value that a node has announced from that of the node that waits for it.
     pub(crate) fn forget_after_at(&self, node: usize) -> Duration {
         match self.forget_after {
-            Some(time) if node.is_multiple_of(2) => time,
+            Some(time) if node.is_multiple_of(2) || self.has_users_topics() => time,
             Some(time) => 2 * time,
             None if self.has_weeks() => self.week * crate::broker::year::FORGET_WEEKS,
             None => grapevine_replication::Config::default().forget_after,
@@ -222,6 +224,12 @@ impl BrokerPlan {
         self.deployment.is_some() && self.everything.is_none()
     }
 
+    /// `--stop-wait`.
+    pub fn stop_wait(&self) -> Duration {
+        let given = self.deployment.as_ref().map(|it| it.stop_wait);
+        self.everything.as_ref().map(Everything::stop_wait).or(given).unwrap_or_default()
+    }
+
     /// Whether channels begin in the middle of the run, with the first subscription of a service.
     pub(crate) fn has_services(&self) -> bool {
         self.stock.is_some_and(|stock| stock.has_services)
@@ -255,7 +263,9 @@ impl BrokerPlan {
     pub fn catch_up_time(&self) -> Duration {
         // Other stock consumers have become fast ones by then.
         let stock = self.stock.filter(|_| self.has_users_topics());
-        self.failover_time() + stock.map_or(Duration::ZERO, |it| it.poll)
+        let is_placed = self.deployment.as_ref().is_some_and(|it| !it.places.consumers.is_empty());
+        let stall = if is_placed { CLIENT_STALL_MAX } else { Duration::ZERO };
+        self.failover_time() + stock.map_or(Duration::ZERO, |it| it.poll).max(stall)
     }
 
     /// Time after the healing by which consumers must have got all messages.

@@ -120,6 +120,10 @@ fn stray(plan: &Plan) -> Option<Problem> {
         ("cluster.wan_nodes".to_owned(), plan.wan_nodes.clone()),
         ("run.liveness.core".to_owned(), plan.core.clone().unwrap_or_default()),
     ];
+    for places in plan.broker.iter().flat_map(|it| &it.deployment).map(|it| &it.places) {
+        named.push(("broker.publishers_at".to_owned(), places.publishers.clone()));
+        named.push(("broker.consumers_at".to_owned(), places.consumers.clone()));
+    }
     let regions = plan.regions.iter();
     named.extend(regions.map(|(name, all)| (format!("cluster.regions.{name}"), all.clone())));
     named.extend(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Durability;
+use super::{ClientPlaces, Durability, is_default};
 
 /// Most messages per second that a run publishes to all named topics together, unless
 /// `RATE_PER_NODE_MIN` asks for more.
@@ -21,7 +21,7 @@ const RATE_PER_NODE_MIN: f64 = 2.0;
 pub const SIMULATED_BACKLOG_MAX: u64 = 50;
 
 /// What the nodes and clients of a real cluster do.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Deployment {
     /// The topics. There is at least one.
     pub topics: Vec<NamedTopic>,
@@ -35,6 +35,15 @@ pub struct Deployment {
     pub replication_timeout: Duration,
     /// `--mem-queue-size`.
     pub mem_queue_size: u64,
+    /// `--stop-wait`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stop_wait: Duration,
+    /// Where the clients run.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub places: ClientPlaces,
+    /// The keys of the nodes' settings that the scenario has, and that no run follows.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ignored: Vec<String>,
 }
 
 /// The settings in which nodes may differ.
@@ -163,7 +172,7 @@ mod tests {
             nodes: vec![NodeSettings::new(Durability::Kernel, 1); 3],
             consumer_lag: Duration::from_secs(1),
             replication_timeout: Duration::from_secs(1),
-            mem_queue_size: 10_000,
+            ..Deployment::default()
         };
         deployment.scale(&topic)
     }

@@ -76,6 +76,7 @@ impl Everything {
             consumer_lag: Duration::ZERO,
             replication_timeout: Duration::from_secs(1),
             mem_queue_size: 10_000,
+            ..Deployment::default()
         };
         let everything = Self {
             later_policies: policies(rng.draw(&[2]), replicas),

@@ -15,6 +15,7 @@ use super::{World, nanos};
 use crate::broker::gateways::SessionKey;
 use crate::broker::ledger::Deferral;
 use crate::broker::process::WaitingRequest;
+use crate::broker::stalls::Traffic;
 use crate::broker::{Brokers, LocalTopic, NameChange, PUBLISH, names};
 use crate::outcome::Violation;
 use crate::trace::What;
@@ -56,11 +57,13 @@ mod results;
 mod services;
 mod settings;
 mod sickness;
+mod stalls;
 mod stock_consumers;
 mod stops;
 mod streams;
 mod syncs;
 mod tails;
+mod work;
 mod year;
 
 /// Most messages in one publish.
@@ -164,6 +167,7 @@ impl World<'_> {
     }
 
     fn handle_broker(&mut self, b: &mut Brokers, index: usize, event: BrokerEvent) -> Result {
+        let key = |consumer| SessionKey::new(consumer, index);
         match event {
             BrokerEvent::Publish { number } => self.publish_some(b, number)?,
             BrokerEvent::Backlogs => self.make_backlogs(b)?,
@@ -172,25 +176,24 @@ impl World<'_> {
             BrokerEvent::Poll { consumer, number } => self.poll(b, consumer, number),
             BrokerEvent::Stock(event) => self.handle_stock(b, event)?,
             BrokerEvent::Service(event) => self.handle_service(b, index, event)?,
-            BrokerEvent::Connect { consumer, node } => {
-                self.connect_consumer(b, consumer, node as usize)?
-            }
+            BrokerEvent::Connect { consumer, node } => self.connect_consumer(b, consumer, node)?,
             BrokerEvent::Pull { conn } => self.consumer_pulls(b, index, u64::from(conn))?,
-            BrokerEvent::Answer { reply } => self.consumer_answers(b, reply)?,
+            BrokerEvent::Answer { reply } => self.send_reply(b, reply)?,
+            BrokerEvent::Retransmit { stall } => self.retransmit(b, stall)?,
             BrokerEvent::GatewayTick { number } => self.gateway_tick(b, number)?,
             BrokerEvent::Commands { leg } => self.commands_arrive(b, leg)?,
             BrokerEvent::Frames { leg } => self.frames_arrive(b, leg),
             BrokerEvent::SessionDue { consumer } => {
-                self.settle_if_running(b, SessionKey::new(consumer, index), Vec::new())
+                self.settle_if_running(b, key(consumer), Vec::new())
             }
             BrokerEvent::JobDone { consumer, session, id, answer } => {
-                self.job_done(b, SessionKey::new(consumer, index), session, id, answer)
+                self.send_answer(b, key(consumer), Traffic::AnswerInSession(session, id, answer))?
             }
             BrokerEvent::CrashAtNode { conn, number } => {
                 self.crash_at_node(b, index, conn.into(), number)?
             }
             BrokerEvent::CrashAtGateway { consumer, session, number } => {
-                self.crash_at_gateway(b, SessionKey::new(consumer, index), session, number)?
+                self.crash_at_gateway(b, key(consumer), session, number)?
             }
             BrokerEvent::StoreAgain { attempt } => self.store_attempt(b, index, attempt)?,
             BrokerEvent::Round => self.broker_round(b, index)?,

@@ -208,6 +208,9 @@ impl World<'_> {
 
     /// Kills the process. With [`DiskFate::PowerLoss`] the whole machine goes down.
     pub(super) fn crash(&mut self, index: usize, fate: DiskFate, moves: bool) {
+        if fate != DiskFate::Keep {
+            self.observe_disk(index);
+        }
         let rng = Domain::new(self.plan.seed, "disk");
         let node = &mut self.nodes[index];
         let draw = rng.draw(&[index as u64, u64::from(node.starts)]);

@@ -2,36 +2,27 @@
 //!
 //! [`RealClients`] decides what they send and counts what they see. This file connects them.
 
-use std::collections::BTreeSet;
+mod consumers;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_client::{ClientError, Connection, Message, Options, Producer};
+use grapevine_client::{ClientError, Message, Options, Producer};
 use grapevine_net::task::Tasks;
-use grapevine_net::{HttpClient, Limits};
-use grapevine_protocol::{ChannelName, MessageId, TopicName};
+use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_simulations::plan::Plan;
-use grapevine_simulations::real_clients::{Attempt, Consumer, RETRY_PAUSE, RealClients};
+use grapevine_simulations::real_clients::{Attempt, RETRY_PAUSE, RealClients};
 use grapevine_simulations::results::Results;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::rest::Rest;
+use super::steps::Surroundings;
 use crate::cli::cluster::local_cluster::LocalCluster;
 use crate::cli::cluster::lookups::NodeSet;
 use crate::cli::cluster::ports::Service;
-
-/// Time between two attempts of a consumer to connect.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
-
-/// The limits of a consumer's lookup.
-const LOOKUP_LIMITS: Limits = Limits {
-    connect_timeout: Duration::from_secs(1),
-    request_timeout: Duration::from_secs(1),
-    body_bytes_max: 1 << 20,
-};
 
 /// Most bytes of a body. Nodes refuse larger ones by default.
 const BODY_BYTES_MAX: u64 = 1 << 20;
@@ -51,8 +42,11 @@ struct Shared {
     nodes: Vec<String>,
     /// That of its gateway, if consumers use it.
     gateways: Vec<Option<String>>,
-    /// Its HTTP address, if consumers behave like libraries that ask a lookup.
-    lookups: Vec<Option<String>>,
+    /// Its HTTP address.
+    lookups: Vec<String>,
+    /// Whether consumers without a gateway behave like NSQ's libraries.
+    are_consumers_stock: bool,
+    surroundings: Mutex<Surroundings>,
     /// Like simulated clients, these know at once which nodes run.
     running: Mutex<NodeSet>,
     /// Tells each publisher of new messages.
@@ -87,7 +81,6 @@ impl Clients {
         let address = |node: usize, service| cluster.nodes()[node].address(service).to_string();
         let gateway =
             |node| broker.has_gateway_at(node).then(|| address(node, Service::GatewayTcp));
-        let lookup = |node| broker.stock.map(|_| address(node, Service::Http));
         let consumers = core.consumers().to_vec();
         let rest = Rest::new(core.topics());
         let shared = Arc::new(Shared {
@@ -97,7 +90,9 @@ impl Clients {
             topics,
             nodes: (0..plan.nodes).map(|node| address(node, Service::Tcp)).collect(),
             gateways: (0..plan.nodes).map(gateway).collect(),
-            lookups: (0..plan.nodes).map(lookup).collect(),
+            lookups: (0..plan.nodes).map(|node| address(node, Service::Http)).collect(),
+            are_consumers_stock: broker.stock.is_some(),
+            surroundings: Mutex::default(),
             running: Mutex::new(cluster.running()),
         });
 
@@ -112,12 +107,8 @@ impl Clients {
         for (index, consumer) in consumers.into_iter().enumerate() {
             if broker.gateway {
                 tasks.spawn(Arc::clone(&shared).consume_at_gateways(consumer, index));
-                continue;
-            }
-            let lost_connection = Arc::new(Notify::new());
-            for node in 0..plan.nodes {
-                let lost_connection = Arc::clone(&lost_connection);
-                tasks.spawn(Arc::clone(&shared).consume_at_node(consumer, node, lost_connection));
+            } else {
+                tasks.spawn(Arc::clone(&shared).consume_at_nodes(consumer, index));
             }
         }
         Ok(Some(Self { shared, tasks, rest }))
@@ -126,6 +117,11 @@ impl Clients {
     /// Call this before each fault, which may end a process and its counters.
     pub(super) async fn note_drops(&mut self, cluster: &LocalCluster) {
         self.rest.read_drops(cluster).await;
+    }
+
+    /// Call this when a fault begins or ends.
+    pub(super) fn note_surroundings(&self, surroundings: &Surroundings) {
+        self.shared.surroundings.lock().clone_from(surroundings);
     }
 
     /// Call this after each fault.
@@ -152,11 +148,21 @@ impl Shared {
         self.start.elapsed()
     }
 
-    /// The running nodes in the order in which a client tries them.
-    fn running_from(&self, first: usize) -> Vec<usize> {
-        let running = self.running.lock();
+    /// Whether no partition lies between a client at `place` and a node.
+    fn reaches(&self, place: Option<usize>, node: usize) -> bool {
+        place.is_none_or(|place| {
+            place == node || self.surroundings.lock().cuts.connects(place, node)
+        })
+    }
+
+    fn is_usable(&self, place: Option<usize>, node: usize) -> bool {
+        self.running.lock().contains(&node) && self.reaches(place, node)
+    }
+
+    /// The nodes that a client at `place` can use, in turn from `first` on.
+    fn reached_from(&self, place: Option<usize>, first: usize) -> Vec<usize> {
         let all = (0..self.nodes.len()).map(|step| (first + step) % self.nodes.len());
-        all.filter(|node| running.contains(node)).collect()
+        all.filter(|node| self.is_usable(place, *node)).collect()
     }
 
     async fn make_backlogs(self: Arc<Self>) {
@@ -170,6 +176,11 @@ impl Shared {
             let due = self.core.lock().message_due(topic, turn);
             let Some(due) = due.filter(|due| *due < until) else { return };
             sleep_until(self.start + due).await;
+            // A local publisher goes with its machine.
+            let own_node = self.core.lock().only_node_of(topic, turn);
+            if own_node.is_some_and(|node| self.surroundings.lock().gone.contains(&node)) {
+                continue;
+            }
             let publisher = self.core.lock().make_message(topic, turn, self.now());
             self.wakes[publisher as usize].notify_one();
         }
@@ -196,13 +207,13 @@ impl Shared {
 
     /// Sends a message to the first node that takes a connection. Returns whether it got `OK`.
     async fn send(&self, producers: &[Producer], publisher: u32, attempt: Attempt) -> bool {
-        let Attempt { topic, number, first_choice } = attempt;
+        let Attempt { topic, number, choices, place } = attempt;
         let Topic { name, body_bytes, .. } = &self.topics[topic as usize];
         let mut body = number.to_string().into_bytes();
         body.resize(body.len().max(*body_bytes), b' ');
         let message =
             Message::new(body).with_key(publisher.to_string()).with_id(number.to_string());
-        for node in self.running_from(first_choice) {
+        for node in choices.into_iter().filter(|node| self.is_usable(place, *node)) {
             match producers[node].publish_message(name, message.clone()).await {
                 // The process has begun, but does not listen yet.
                 Err(ClientError::Io { source, .. })
@@ -212,110 +223,4 @@ impl Shared {
         }
         false
     }
-
-    async fn wait_for_begin(&self, consumer: Consumer) {
-        let begins = self.core.lock().consumer_begins(consumer);
-        sleep_until(self.start + begins).await;
-    }
-
-    /// Works at one gateway for as long as that lets it, and then at the next one.
-    async fn consume_at_gateways(self: Arc<Self>, consumer: Consumer, mut first: usize) {
-        self.wait_for_begin(consumer).await;
-        loop {
-            let mut nodes = self.running_from(first).into_iter();
-            let found = nodes.find_map(|node| Some((node, self.gateways[node].as_ref()?)));
-            if let Some((node, address)) = found {
-                // The figures show what the end of a connection has cost.
-                if let Ok(connection) = self.connect(consumer, address, None).await {
-                    let _ = self.work(consumer, connection).await;
-                }
-                first = node + 1;
-            }
-            sleep(RECONNECT_PAUSE).await;
-        }
-    }
-
-    /// Works at one node whenever it runs. Like go-nsq, it returns to that node with the consumer's
-    /// next poll, or when the consumer loses another connection.
-    async fn consume_at_node(
-        self: Arc<Self>,
-        consumer: Consumer,
-        node: usize,
-        lost_connection: Arc<Notify>,
-    ) {
-        self.wait_for_begin(consumer).await;
-        let mut poll_at = self.now();
-        loop {
-            let lookup = self.lookups[node].as_deref();
-            let runs = self.running.lock().contains(&node);
-            if runs && let Ok(connection) = self.connect(consumer, &self.nodes[node], lookup).await
-            {
-                let _ = self.work(consumer, connection).await;
-                lost_connection.notify_waiters();
-            }
-            while poll_at <= self.now() {
-                poll_at += self.core.lock().slow_poll(poll_at).unwrap_or(RECONNECT_PAUSE);
-            }
-            tokio::select! {
-                () = sleep_until(self.start + poll_at) => {}
-                () = lost_connection.notified() => {}
-            }
-        }
-    }
-
-    async fn connect(
-        &self,
-        consumer: Consumer,
-        address: &str,
-        lookup: Option<&str>,
-    ) -> Result<Connection, ClientError> {
-        let topic = &self.topics[consumer.topic as usize];
-        let mut connection = Connection::open(address, &Options::default()).await?;
-        connection.subscribe(&topic.name, &topic.channels[consumer.channel as usize]).await?;
-        if let Some(lookup) = lookup {
-            // This makes it a lookup consumer. Only now is the node sure to list itself.
-            let url = format!("http://{lookup}/lookup?topic={}", topic.name.replace('#', "%23"));
-            // Without an answer it gets no legs, and the figures show what that has cost.
-            let _ = HttpClient::new(LOOKUP_LIMITS, None).of_consumer().get(&url, &[]).await;
-        }
-        connection.note_ready(consumer.ready as usize);
-        Ok(connection)
-    }
-
-    /// Takes messages and finishes each after its time, until the connection ends.
-    async fn work(
-        &self,
-        consumer: Consumer,
-        mut connection: Connection,
-    ) -> Result<(), ClientError> {
-        // The end of each job, with the number and the id of its message.
-        let mut jobs: BTreeSet<(Instant, u64, MessageId)> = BTreeSet::new();
-        loop {
-            let next_end = jobs.first().map(|(end, ..)| *end);
-            tokio::select! {
-                biased;
-                message = connection.message() => match message {
-                    Ok(message) => {
-                        // The user's own clients may publish to the same topic.
-                        let number = number_in(&message.body).unwrap_or(u64::MAX);
-                        let work = self.core.lock().delivered(consumer, number, self.now());
-                        jobs.insert((Instant::now() + work, number, message.id));
-                    }
-                    // The message has moved or timed out, and the connection goes on.
-                    Err(error) if error.code() == Some("E_FIN_FAILED") => {}
-                    Err(error) => return Err(error),
-                },
-                () = sleep_until(next_end.unwrap_or(self.start)), if next_end.is_some() => {
-                    let Some((_, number, id)) = jobs.pop_first() else { continue };
-                    connection.note_finish(&id);
-                    connection.flush().await?;
-                    self.core.lock().finished(consumer, number, self.now());
-                }
-            }
-        }
-    }
-}
-
-fn number_in(body: &[u8]) -> Option<u64> {
-    std::str::from_utf8(body).ok()?.trim_end().parse().ok()
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use grapevine_simulations::plan::{DiskFate, Fault, Partition, Plan};
 
 use crate::cli::cluster::action::Action;
+use crate::cli::cluster::cuts::Cuts;
 use crate::cli::cluster::lookups::NodeSet;
 
 /// The simulator spreads the first starts a little. Nodes that start within this time run when the
@@ -18,9 +19,24 @@ pub(super) struct Step {
     at: Duration,
     actions: Vec<Action>,
     event: String,
+    surroundings: Surroundings,
+}
+
+/// What the faults do to clients that run beside nodes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Surroundings {
+    /// The links that partitions cut.
+    pub(super) cuts: Cuts,
+    /// The nodes whose machines are destroyed, or are being replaced.
+    pub(super) gone: NodeSet,
 }
 
 impl Step {
+    /// The state after it.
+    pub(super) const fn surroundings(&self) -> &Surroundings {
+        &self.surroundings
+    }
+
     pub(super) const fn at(&self) -> Duration {
         self.at
     }
@@ -57,6 +73,7 @@ pub(super) fn of(plan: &Plan) -> Vec<Step> {
         running: first_nodes(plan),
         returning: NodeSet::new(),
         destroyed: NodeSet::new(),
+        leaving: NodeSet::new(),
     };
     for (at, event) in events(plan) {
         timeline.now = at;
@@ -66,8 +83,13 @@ pub(super) fn of(plan: &Plan) -> Vec<Step> {
             Event::End(fault) => timeline.end(fault),
             Event::Heal => timeline.heal(),
         }
+        let surroundings = timeline.surroundings();
+        if let Some(step) = timeline.steps.last_mut().filter(|step| step.at == at) {
+            step.surroundings = surroundings;
+        }
     }
-    timeline.steps.push(Step { at: plan.end, actions: Vec::new(), event: "the end".to_owned() });
+    let (event, surroundings) = ("the end".to_owned(), timeline.surroundings());
+    timeline.steps.push(Step { at: plan.end, actions: Vec::new(), event, surroundings });
     timeline.steps
 }
 
@@ -84,6 +106,9 @@ fn events(plan: &Plan) -> Vec<(Duration, Event)> {
         events.extend(timed.lasts.map(|lasts| (timed.at + lasts, Event::End(index))));
         if let Fault::Crash { node, restart, .. } | Fault::Leave { node, restart } = timed.fault {
             events.extend(restart.map(|down| (timed.at + down, Event::Start(node))));
+        }
+        if let Fault::Replace { node, gap, .. } = timed.fault {
+            events.push((timed.at + gap, Event::Start(node)));
         }
     }
     events.extend(plan.heal_at.map(|at| (at, Event::Heal)));
@@ -104,9 +129,21 @@ struct Timeline<'a> {
     returning: NodeSet,
     /// Nodes whose machines are gone, so that their ports do not even refuse connections.
     destroyed: NodeSet,
+    /// Nodes that stop, and whose machines are then replaced.
+    leaving: NodeSet,
 }
 
 impl Timeline<'_> {
+    fn surroundings(&self) -> Surroundings {
+        let mut cuts = Cuts::default();
+        for index in &self.active {
+            if let Fault::Partition(partition) = &self.plan.faults[*index].fault {
+                cuts.add(partition, self.plan.nodes);
+            }
+        }
+        Surroundings { cuts, gone: &self.destroyed | &self.leaving }
+    }
+
     fn begin(&mut self, index: usize) {
         self.active.insert(index);
         let timed = &self.plan.faults[index];
@@ -115,7 +152,12 @@ impl Timeline<'_> {
                 self.update_links();
                 self.say(&describe(self.plan, partition));
             }
-            Fault::Crash { node, disk: DiskFate::Destroyed, .. } => {
+            Fault::Replace { node, is_graceful: true, .. } => {
+                self.leaving.insert(node);
+                self.add(Action::Stop, "stop", node);
+                self.note_down(node, false);
+            }
+            Fault::Crash { node, disk: DiskFate::Destroyed, .. } | Fault::Replace { node, .. } => {
                 self.destroyed.insert(node);
                 self.update_links();
                 self.add(Action::LoseDisk, "destroy the machine of", node);
@@ -170,6 +212,9 @@ impl Timeline<'_> {
         if self.destroyed.contains(&node) {
             self.destroyed.remove(&node);
             self.update_links();
+        }
+        if self.leaving.remove(&node) {
+            self.add(Action::Discard, "discard the disk of", node);
         }
         self.running.insert(node);
         self.returning.remove(&node);

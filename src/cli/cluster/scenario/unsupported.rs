@@ -50,11 +50,13 @@ pub(super) fn keys_of_clients(plan: &Plan) -> BTreeSet<String> {
 
 fn of_fault(fault: &Fault) -> Option<String> {
     let of_crash = match fault {
+        Fault::Replace { is_address_reused: true, .. } => return Some("address_reused".to_owned()),
         Fault::Crash { moves: true, .. } => "a new address",
         Fault::Crash { disk: DiskFate::PowerLoss, .. } => "disk = \"power_loss\"",
         Fault::Crash { disk: DiskFate::Old(_), .. } => "an old disk",
         Fault::Crash { disk: DiskFate::CloneOf(_), .. } => "a cloned disk",
         Fault::Crash { disk: DiskFate::Keep | DiskFate::Lose | DiskFate::Destroyed, .. }
+        | Fault::Replace { is_address_reused: false, .. }
         | Fault::Partition(_)
         | Fault::Start { .. }
         | Fault::Leave { .. }

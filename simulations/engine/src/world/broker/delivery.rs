@@ -8,10 +8,9 @@ use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Consumer, Link, Reply};
 use crate::broker::gateways::SessionKey;
 use crate::broker::ledger::Answered;
-use crate::broker::observer::Received;
 use crate::broker::process::{Answer, Delivered, Nearness, WaitingRequest};
-use crate::broker::workers::Worker;
-use crate::broker::{ANSWER, Brokers, LocalTopic, POLL, PULL, Subscription, names};
+use crate::broker::stalls::Traffic;
+use crate::broker::{Brokers, LocalTopic, POLL, PULL, Subscription, names};
 use crate::world::{STANDSTILL, World};
 
 /// Longest time between two polls of a fast consumer.
@@ -27,24 +26,6 @@ const ATTEMPTS_MAX: u32 = 5;
 
 /// Longest delay by the network and a client's scheduler, in ns.
 const PULL_DELAY_NS_MAX: f64 = 400_000.0;
-
-/// Average time that a consumer works on a message.
-const WORK_SECONDS: f64 = 0.03;
-
-/// Among messages that are answered late or never, the share answered late.
-const LATE_SHARE: f64 = 0.5;
-
-/// The time of a late answer, in timeouts.
-const LATE_AFTER: f64 = 1.3;
-
-/// Share of messages that are touched once before they are finished.
-const TOUCH_SHARE: f64 = 0.05;
-
-/// Share of requeued messages without a delay.
-const AT_ONCE_SHARE: f64 = 0.4;
-
-/// Longest delay of the other requeued messages, in ms.
-const REQUEUE_MS_MAX: f64 = 800.0;
 
 /// Time from the delivery of a poisonous job to the crash of its worker.
 pub(super) const CRASH_AFTER: Duration = Duration::from_millis(20);
@@ -75,7 +56,8 @@ impl World<'_> {
         self.broker_after(pause, BrokerEvent::Poll { consumer: number, number: poll + 1 });
         let Consumer { topic, channel, .. } = b.clients.consumers[number as usize];
         let asked = draw.pick(1, self.nodes.len());
-        if !b.has_consumers(topic, channel) || !self.nodes[asked].is_up() {
+        let answers = self.nodes[asked].is_up() && self.consumer_reaches(b, number, asked);
+        if !b.has_consumers(topic, channel) || !answers {
             return;
         }
         for named in self.look_up(b, asked, topic) {
@@ -114,12 +96,9 @@ impl World<'_> {
     }
 
     /// A consumer tries to connect to a node.
-    pub(super) fn connect_consumer(
-        &mut self,
-        b: &mut Brokers,
-        number: u32,
-        index: usize,
-    ) -> Result {
+    pub(super) fn connect_consumer(&mut self, b: &mut Brokers, number: u32, node: u32) -> Result {
+        let index = node as usize;
+        let is_reached = self.consumer_reaches(b, number, index);
         let consumer = &mut b.clients.consumers[number as usize];
         let Some(Link::Trying(prior_attempts)) = consumer.links.get_mut(&index) else {
             return Ok(());
@@ -128,7 +107,7 @@ impl World<'_> {
             return self.connect_stock_consumer(b, number, index);
         }
         let accepts = b.hosts[index].process.as_ref().is_some_and(|process| !process.is_exiting);
-        if accepts && self.nodes[index].is_up() {
+        if accepts && is_reached && self.nodes[index].is_up() {
             return self.subscribe(b, number, index);
         }
         *prior_attempts += 1;
@@ -281,7 +260,8 @@ impl World<'_> {
             if let Some(workers) = &mut b.workers {
                 workers.pulled(index, channel, message, self.now)?;
             }
-            if leg.is_none() {
+            let key = SessionKey::new(consumer, index);
+            if leg.is_none() && !self.holds_up(b, key, Traffic::Message(subscription, message)) {
                 self.begin_direct_job(b, subscription, message);
             }
         }
@@ -311,7 +291,12 @@ impl World<'_> {
     }
 
     /// Gives a message to a consumer at a node's own port, and schedules its answers.
-    fn begin_direct_job(&mut self, b: &mut Brokers, to: Subscription, message: Delivered) {
+    pub(super) fn begin_direct_job(
+        &mut self,
+        b: &mut Brokers,
+        to: Subscription,
+        message: Delivered,
+    ) {
         let Subscription { node, conn, .. } = to;
         let Delivered { id, number, .. } = message;
         let incarnation = self.nodes[node].incarnation;
@@ -344,71 +329,15 @@ impl World<'_> {
         answers
     }
 
-    /// Lets a consumer receive a message. Returns its answers, if any, each with the time until it.
-    pub(super) fn work_on(
-        &self,
-        b: &mut Brokers,
-        worker: Worker,
-        (topic, channel): (u32, u32),
-        message: Delivered,
-    ) -> Vec<(Duration, Answer)> {
-        let answers = match b.workers {
-            Some(_) => self.work_on_any_job(b, worker, channel, message),
-            None if b.gives_up(worker, message) => vec![(Duration::ZERO, Answer::Finish)],
-            None if b.crashes(worker, message, self.now) => Vec::new(),
-            None => self.work_on_short_job(b, worker.0, channel, message),
-        };
-        let is_late =
-            |after| b.workers.is_none() && after == b.plan.msg_timeout.mul_f64(LATE_AFTER);
-        let will_finish =
-            matches!(answers.last(), Some((after, Answer::Finish)) if !is_late(*after));
-        let named = b.named.as_ref();
-        let received = Received {
-            number: message.number,
-            channel,
-            is_ordered: named
-                .map_or(b.rules.in_order.is_some(), |it| it.is_ordered(topic, channel)),
-            will_finish,
-            consumers_since: named.map_or(0, |it| it.consumers_begin(topic)),
-        };
-        b.observer.delivered(received, self.now);
-        answers
-    }
-
-    fn work_on_short_job(
-        &self,
-        b: &Brokers,
-        index: usize,
-        channel: u32,
-        message: Delivered,
-    ) -> Vec<(Duration, Answer)> {
-        let ids =
-            [ANSWER, message.number, u64::from(channel), index as u64, u64::from(message.attempts)];
-        let draw = b.rng.draw(&ids);
-        let timeout = b.plan.msg_timeout;
-        let work = match &b.named {
-            Some(named) => named.work_time(message.number, channel, b.plan.gateway, self.now),
-            None => Duration::from_secs_f64(draw.exponential(0, WORK_SECONDS)),
-        };
-        let work = work.min(timeout / 2);
-        let mut answers = Vec::new();
-        if b.is_poison(message.number) {
-            // The worker crashes before it answers.
-        } else if draw.chance(1, b.plan.timeout) {
-            if draw.chance(2, LATE_SHARE) {
-                answers.push((timeout.mul_f64(LATE_AFTER), Answer::Finish));
+    /// Sends an answer to a node's own port.
+    pub(super) fn send_reply(&mut self, b: &mut Brokers, reply: Reply) -> Result {
+        match b.clients.conns.get(&(reply.node, reply.conn)) {
+            Some(conn) => {
+                let key = SessionKey::new(conn.consumer, reply.node);
+                self.send_answer(b, key, Traffic::Answer(reply))
             }
-        } else if draw.chance(3, b.plan.requeue) {
-            let delay = (draw.unit(5) * REQUEUE_MS_MAX) as u64;
-            let delay = if draw.chance(4, AT_ONCE_SHARE) { 0 } else { delay };
-            answers.push((work, Answer::Requeue(Duration::from_millis(delay))));
-        } else if b.named.is_none() && draw.chance(6, TOUCH_SHARE) {
-            answers.push((timeout.mul_f64(0.6), Answer::Touch));
-            answers.push((timeout.mul_f64(1.2), Answer::Finish));
-        } else {
-            answers.push((work, Answer::Finish));
+            None => self.consumer_answers(b, reply),
         }
-        answers
     }
 
     /// Handles an answer at its node. Then the connection may take more messages.

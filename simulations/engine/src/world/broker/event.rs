@@ -28,6 +28,8 @@ pub(in crate::world) enum BrokerEvent {
     Pull { conn: u32 },
     /// An answer to a message arrives.
     Answer { reply: Reply },
+    /// TCP tries again in a connection of a consumer that has stalled.
+    Retransmit { stall: u32 },
     /// The regular work of gateways and their consumers.
     GatewayTick { number: u32 },
     /// A gateway's commands arrive at a node.
@@ -209,6 +211,7 @@ impl BrokerEvent {
             Self::Service(ServiceEvent::EndTail { conn, .. }) => (120, conn),
             Self::MissedChannels => (121, 0),
             Self::Stock(StockEvent::FollowNodes) => (122, 0),
+            Self::Retransmit { stall } => (123, stall),
         }
     }
 }

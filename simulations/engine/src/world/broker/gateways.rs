@@ -15,6 +15,7 @@ use super::{BrokerEvent, Result};
 use crate::broker::clients::Consumer;
 use crate::broker::gateways::{Command, MemberWatch, Session, SessionKey};
 use crate::broker::process::{Answer, Delivered};
+use crate::broker::stalls::Traffic;
 use crate::broker::{Brokers, SESSION, Subscription, names};
 use crate::world::World;
 
@@ -48,14 +49,14 @@ impl World<'_> {
 
     /// Lets a consumer subscribe at the first gateway that takes it.
     fn connect_to_gateway(&mut self, b: &mut Brokers, consumer: u32) -> Result {
-        let Consumer { topic, channel, rdy, .. } = b.clients.consumers[consumer as usize];
+        let Consumer { topic, channel, rdy, place, .. } = b.clients.consumers[consumer as usize];
         let count = self.nodes.len();
-        let first = b.gateways.first_choice(consumer, count);
+        let first = b.gateways.last_used(consumer).or(place).unwrap_or(consumer as usize % count);
         let is_open = |&node: &usize| {
             let host = &b.hosts[node];
             let runs = host.process.as_ref().is_some_and(|it| !it.is_exiting && it.may_create());
             let has_gateway = b.plan.has_gateway_at(node) && !host.is_gateway_stopping;
-            runs && self.nodes[node].is_up() && has_gateway
+            runs && self.nodes[node].is_up() && has_gateway && self.client_reaches(place, node)
         };
         let found = (0..count).map(|step| (first + step) % count).find(is_open);
         let Some(gateway) = found.filter(|_| b.has_consumers(topic, channel)) else {
@@ -202,7 +203,11 @@ impl World<'_> {
                 let id = number_in(message.id);
                 let number = message.timestamp.cast_unsigned();
                 let message = Delivered { id, attempts: message.attempts, number };
-                return self.begin_job(b, key, message);
+                let session = b.gateways.session(key).map_or(0, |it| it.number());
+                if !self.holds_up(b, key, Traffic::MessageOfSession(session, message)) {
+                    self.begin_job(b, key, message);
+                }
+                return;
             }
             Step::Touch(leg, id) => (leg, Command::Answer(number_in(id), Answer::Touch)),
             Step::GiveBack(leg, id) => (leg, Command::Answer(number_in(id), Answer::Unseen)),
@@ -213,7 +218,7 @@ impl World<'_> {
     }
 
     /// Gives a message to a consumer, and schedules its answers.
-    fn begin_job(&mut self, b: &mut Brokers, key: SessionKey, message: Delivered) {
+    pub(super) fn begin_job(&mut self, b: &mut Brokers, key: SessionKey, message: Delivered) {
         let SessionKey { consumer, gateway } = key;
         let Consumer { topic, channel, .. } = b.clients.consumers[consumer as usize];
         let Some(open) = b.gateways.session(key) else { return };
@@ -274,7 +279,7 @@ impl World<'_> {
 
     /// Ends the connection of a session's consumer, and so the session.
     pub(super) fn close_consumer(&mut self, b: &mut Brokers, key: SessionKey) {
-        if b.gateways.session(key).is_some_and(|session| session.own_conn().is_some()) {
+        if !b.plan.gateway {
             self.disconnect(b, key.gateway, |it| it.consumer == key.consumer && it.leg.is_none());
             self.settle_broker(b, key.gateway);
         } else {

@@ -82,16 +82,18 @@ impl World<'_> {
     /// The first node from `first` on that takes publishes, as a load balancer finds it.
     pub(super) fn node_for_publisher(&self, b: &Brokers, first: usize) -> Option<usize> {
         let count = self.nodes.len();
-        (0..count).map(|step| (first + step) % count).find(|&node| {
-            let host = &b.hosts[node];
-            let stays = host.leaving == Leaving::No && host.stop.is_none();
-            // A node's own port is open while the consumers of its gateway end their jobs.
-            let stays = stays || !host.is_draining && self.awaits_consumers(b, node);
-            let is_ready = host.process.as_ref().is_some_and(|it| {
-                it.may_create() && it.replicator().is_none_or(|it| !it.has_stepped_down())
-            });
-            self.nodes[node].is_up() && stays && is_ready && !self.disk_hangs(node)
-        })
+        (0..count).map(|step| (first + step) % count).find(|node| self.takes_publishes(b, *node))
+    }
+
+    pub(super) fn takes_publishes(&self, b: &Brokers, node: usize) -> bool {
+        let host = &b.hosts[node];
+        let stays = host.leaving == Leaving::No && host.stop.is_none();
+        // A node's own port is open while the consumers of its gateway end their jobs.
+        let stays = stays || !host.is_draining && self.awaits_consumers(b, node);
+        let is_ready = host.process.as_ref().is_some_and(|it| {
+            it.may_create() && it.replicator().is_none_or(|it| !it.has_stepped_down())
+        });
+        self.nodes[node].is_up() && stays && is_ready && !self.disk_hangs(node)
     }
 
     fn observe_attempt(&self, b: &mut Brokers, topic: u32, sent: Sent) {

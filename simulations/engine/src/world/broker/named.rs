@@ -12,6 +12,7 @@ use crate::broker::forwarding::SentBatch;
 use crate::broker::homes::{Outcome, Sent};
 use crate::broker::named::{NamedTopics, RETRY_PAUSE};
 use crate::broker::{Brokers, LocalTopic};
+use crate::plan::DiskFate;
 use crate::trace::What;
 use crate::world::{World, pause};
 
@@ -72,7 +73,15 @@ impl World<'_> {
         let scale = named.scale(topic);
         let next = BrokerEvent::NewMessage { topic, turn: turn.wrapping_add(1) };
         self.broker_after(pause(1.0 / scale.rate()), next);
-        self.make(b, topic, turn as usize, scale.weight());
+        let own_node =
+            named.deployment().places.only_node_of(named.publisher(topic, turn as usize));
+        // A local publisher goes with its machine.
+        let is_gone = own_node
+            .map(|node| &self.nodes[node])
+            .is_some_and(|node| node.is_being_replaced || node.fate == Some(DiskFate::Destroyed));
+        if !is_gone {
+            self.make(b, topic, turn as usize, scale.weight());
+        }
     }
 
     /// Gives a publisher a new message, and returns its number.
@@ -97,7 +106,13 @@ impl World<'_> {
         if let Some(workers) = &mut b.workers {
             workers.sent(number, delay, self.now);
         }
-        let Some(entry) = self.node_for_publisher(b, named.first_choice(publisher)) else {
+        let places = &named.deployment().places;
+        let entry = named.choices(publisher).into_iter().find(|&node| {
+            self.client_reaches(places.of_publisher(publisher), node)
+                && self.takes_publishes(b, node)
+        });
+        b.observer.sent_to(number, entry.or(places.only_node_of(publisher)));
+        let Some(entry) = entry else {
             return self.answer_publisher(b, publisher, Outcome::Refused);
         };
         let batch = SentBatch {

@@ -45,6 +45,7 @@ impl World<'_> {
             let key = (!is_deferred).then(|| (at.node as u64) << 32 | u64::from(key_of(number)));
             b.observer.add(NewMessage { number, topic: at.topic, key, weight: 1.0 }, self.now);
             b.observer.sent(number, self.now);
+            b.observer.sent_to(number, Some(at.node));
         }
     }
 
@@ -63,7 +64,15 @@ impl World<'_> {
             }
         }
         for (place, numbers) in process.unfinished(self.broker_now(index)) {
+            b.observer.hit(numbers.iter().copied(), index, self.now);
             b.observer.add_at_risk(numbers, place);
+        }
+    }
+
+    /// Notes the messages on a disk that a fault is about to damage.
+    pub(in crate::world) fn observe_disk(&mut self, index: usize) {
+        if let Some(b) = self.brokers.as_deref_mut().filter(|b| b.plan.has_users_topics()) {
+            b.observer.hit(stored(&b.hosts[index].store), index, self.now);
         }
     }
 
@@ -149,11 +158,12 @@ impl World<'_> {
         };
         let topics = Vec::from_iter((0..b.topics).map(name_of));
         let single_replica = (b.most_replicas() > 1).then(|| b.redundancy.single_replica());
-        let results = Results {
+        let mut results = Results {
             single_replica_s: single_replica.as_ref().map(Duration::as_secs_f64),
             takeovers: b.redundancy.takeovers().to_vec(),
-            ..b.observer.results(topics, self.now)
+            ..b.observer.results(topics.clone(), self.now)
         };
+        results.incidents = b.observer.incidents(&topics, &self.plan.expect);
         let lost = results.total.lost;
         self.stats.results = Some(results);
         if let Some((_, violation)) = lost_jobs.into_iter().next() {

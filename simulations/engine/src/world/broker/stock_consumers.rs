@@ -155,7 +155,9 @@ impl World<'_> {
     pub(super) fn lookup_node(&self, b: &Brokers, consumer: u32) -> Option<usize> {
         let count = self.nodes.len();
         let first = b.rng.draw(&[POLL, u64::from(consumer), 0, self.now]).pick(0, count);
-        (0..count).map(|step| (first + step) % count).find(|node| self.nodes[*node].is_up())
+        let answers =
+            |node: &usize| self.nodes[*node].is_up() && self.consumer_reaches(b, consumer, *node);
+        (0..count).map(|step| (first + step) % count).find(answers)
     }
 
     /// Asks a lookup, and dials the listed nodes.
@@ -194,7 +196,7 @@ impl World<'_> {
         let addresses = stock.as_ref().and_then(|it| it.addresses.as_ref());
         let has_address = addresses.is_none_or(|all| all.get(&node) == Some(&host.machine));
         let runs = stock.as_ref().is_some_and(|it| !it.is_down) && b.has_consumers(topic, channel);
-        if !runs || !has_address || !host.listens() {
+        if !runs || !has_address || !host.listens() || !self.consumer_reaches(b, consumer, node) {
             self.give_up_on_node(b, consumer, node);
         } else if self.nodes[node].is_up() && !self.hangs_before(b, consumer, node) {
             self.subscribe(b, consumer, node)?;

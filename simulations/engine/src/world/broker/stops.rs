@@ -9,7 +9,6 @@ use grapevine_replication::{Input, Leaving, Report, Role};
 use super::{BrokerEvent, Result};
 use crate::broker::Brokers;
 use crate::oracle::violation;
-use crate::plan::Everything;
 use crate::world::{World, nanos};
 
 /// Time between two looks at the consumers of a gateway that stops.
@@ -30,9 +29,8 @@ impl World<'_> {
             }
             let stop =
                 Stop::begin(world.broker_now(index).mono, b.plan.drain_on_stop, host.is_drained);
-            let stop_wait = b.plan.everything.as_ref().map(Everything::stop_wait);
             let is_known = world.nodes[index].cluster.as_ref().is_some_and(|it| !it.is_unknown());
-            let stop = stop.in_cluster(is_known).with_stop_wait(stop_wait.unwrap_or_default());
+            let stop = stop.in_cluster(is_known).with_stop_wait(b.plan.stop_wait());
             host.stop = Some(stop);
             world.broker_later(Duration::ZERO, index, BrokerEvent::StopStep);
             if stop.drains() { world.set_draining(b, index, true) } else { Ok(()) }

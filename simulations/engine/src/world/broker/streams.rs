@@ -205,9 +205,10 @@ impl World<'_> {
     }
 
     /// The same for a partition that begins. An idle stream matters only to the count of absences,
-    /// so other runs leave it open.
+    /// and to the waits that a user measures. Other runs leave it open.
     pub(in crate::world) fn probe_partition(&mut self, fault: usize) {
-        if self.plan.broker.as_ref().is_some_and(|it| it.forget_after.is_some()) {
+        let broker = self.plan.broker.as_ref();
+        if broker.is_some_and(|it| it.forget_after.is_some() || it.has_users_topics()) {
             let partitioned = BrokerEvent::Partitioned { fault: fault as u32 };
             self.broker_after(Duration::from_nanos(STALL_NS_MAX), partitioned);
         }
