@@ -130,7 +130,8 @@ impl Frame {
     pub(super) fn still_page(&self, tab: Option<Tab>, title: &str, body: &Html) -> String {
         // It would go on saying that all is well when that is no longer so.
         let is_well = self.health.as_ref().is_some_and(|health| health.is_well);
-        let body = html! { @if !is_well { (self.troubles(About::Nothing)) } (self.missing()) (body) };
+        let body =
+            html! { @if !is_well { (self.troubles(About::Nothing)) } (self.missing()) (body) };
         self.any_page(tab, title, &body)
     }
 
