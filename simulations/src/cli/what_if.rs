@@ -12,6 +12,7 @@ use super::answer::{self, Answer};
 use super::source::quoted;
 use super::what_if_args::WhatIfArgs;
 use super::{Ending, Verdict, summary};
+use crate::execute::execute;
 use crate::figures::Publishers;
 use crate::plan::Durability;
 use crate::plan::STOCK_POLL;
@@ -19,6 +20,7 @@ use crate::render::{self, Recording};
 use crate::results::Figures;
 use crate::scenario::CONSUMER_LAG;
 use crate::swarm::in_threads;
+use crate::what_if::seeds::{self, SEEDS, Trial};
 use crate::what_if::{self, Cluster, Outage, Played, Rehearsal, Safety, Selection};
 use crate::{figures, text};
 
@@ -40,12 +42,14 @@ pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> E
         super::failure::create_folder(directory)?;
     }
     answer.say(&wrapped("", &overview));
-    if let Some(directory) = &args.save {
-        for rehearsal in &rehearsals {
-            answer.write(&file(directory, rehearsal, "toml"), &rehearsal.text);
-        }
-    }
-    let (played, recordings) = play_all(args, &rehearsals);
+    let runs = play_all(&rehearsals, seeds::trials(&cluster, &rehearsals));
+    let worst = Vec::from_iter((0..rehearsals.len()).map(|index| seeds::worst(index, &runs)));
+    let rows = rehearsals.iter().zip(&worst);
+    let played = Vec::from_iter(rows.clone().map(|(rehearsal, (_, run))| Played {
+        outage: rehearsal.outage.clone(),
+        seed: run.seed,
+        outcome: run.outcome.clone(),
+    }));
     let advice = what_if::advice(&cluster, &played);
     let notes = notes(&cluster, &rehearsals[0], &played);
     answer.say(&format!("{}\n", table(&played)));
@@ -56,15 +60,24 @@ pub(super) fn run(args: &WhatIfArgs, cluster: Cluster, answer: &mut Answer) -> E
         answer.say(&format!("\n{heading}:\n{list}"));
     }
     remarks.insert(0, ("The cluster", std::slice::from_ref(&overview)));
-    for ((rehearsal, played), recording) in rehearsals.iter().zip(&played).zip(recordings) {
-        if let (Some(directory), Some(recording)) = (&args.html, recording) {
-            let page =
-                render::html_with_remarks(&recording, &rehearsal.plan, &played.outcome, &remarks);
+    for (rehearsal, (trial, run)) in rows {
+        let again = again(args, &rehearsals[trial.rehearsal], run.seed);
+        if let Some(directory) = &args.save {
+            let text = format!("# The worst run of this outage: {again}\n{}", rehearsal.text);
+            answer.write(&file(directory, rehearsal, "toml"), &text);
+        }
+        if let Some(directory) = &args.html {
+            let plan = rehearsals[trial.rehearsal].plan_of(run.seed);
+            let mut recording = Recording::new(&plan).named(again);
+            let outcome = execute(&plan, Some(&mut recording));
+            let page = render::html_with_remarks(&recording, &plan, &outcome, &remarks);
             answer.write(&file(directory, rehearsal, "html"), &page);
         }
     }
     answer.say_written();
-    let outages = Vec::from_iter(played.iter().map(|it| json_of(it, &to_survive)));
+    let outages = Vec::from_iter(
+        played.iter().zip(&worst).map(|(it, (_, run))| json_of(it, &run.outage, &to_survive)),
+    );
     answer.json(json!({"cluster": overview, "outages": outages, "advice": advice, "notes": notes}));
     if let Some(sentence) = &cluster.left_out {
         answer.say(&format!("\n{}", wrapped("FAIL ", sentence)));
@@ -138,43 +151,37 @@ fn overview(cluster: &Cluster) -> String {
     )
 }
 
-/// Plays the outages side by side.
-fn play_all(args: &WhatIfArgs, rehearsals: &[Rehearsal]) -> (Vec<Played>, Vec<Option<Recording>>) {
-    // The longest runs begin first, so that all threads end at about the same time.
-    let mut order = Vec::from_iter(0..rehearsals.len());
-    order.sort_by_key(|index| std::cmp::Reverse(rehearsals[*index].plan.end));
-    let bar = answer::bar(order.len() as u64, "outages");
+/// Plays the trials side by side.
+fn play_all(rehearsals: &[Rehearsal], trials: Vec<Trial>) -> Vec<(Trial, Played)> {
+    let bar = answer::bar(trials.len() as u64, "runs");
     let next = AtomicUsize::new(0);
     let done = Mutex::new(BTreeMap::new());
     in_threads(None, &|| {
-        while let Some(&index) = order.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let result = play(args, &rehearsals[index]);
-            done.lock().unwrap_or_else(PoisonError::into_inner).insert(index, result);
+        loop {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            let Some(trial) = trials.get(index) else { return };
+            let played = rehearsals[trial.rehearsal].play(trial.seed);
+            done.lock().unwrap_or_else(PoisonError::into_inner).insert(index, played);
             bar.inc(1);
         }
     });
     bar.finish_and_clear();
-    done.into_inner().unwrap_or_else(PoisonError::into_inner).into_values().unzip()
+    let played = done.into_inner().unwrap_or_else(PoisonError::into_inner).into_values();
+    trials.into_iter().zip(played).collect()
 }
 
 fn file(directory: &Path, rehearsal: &Rehearsal, extension: &str) -> PathBuf {
     directory.join(format!("{}.{extension}", rehearsal.outage.name()))
 }
 
-/// Plays one outage, and records it if a page is wanted.
-fn play(args: &WhatIfArgs, rehearsal: &Rehearsal) -> (Played, Option<Recording>) {
-    if args.html.is_none() {
-        return (rehearsal.play(None), None);
-    }
-    let name = rehearsal.outage.name();
-    let scenario = args.save.as_deref().map(|directory| file(directory, rehearsal, "toml"));
-    let again = match &scenario {
-        Some(path) => format!("simulate run {} --html run.html", quoted(&path.to_string_lossy())),
-        None => format!("simulate what-if --outage {name} --html . # with the same cluster"),
+/// The command that repeats a run.
+fn again(args: &WhatIfArgs, rehearsal: &Rehearsal, seed: u64) -> String {
+    let Some(directory) = &args.save else {
+        let name = rehearsal.outage.name();
+        return format!("simulate what-if --outage {name} --html . # with the same cluster");
     };
-    let mut recording = Recording::new(&rehearsal.plan).named(again);
-    let played = rehearsal.play(Some(&mut recording));
-    (played, Some(recording))
+    let path = quoted(&file(directory, rehearsal, "toml").to_string_lossy());
+    format!("simulate run {path} --seed {seed} --html run.html")
 }
 
 fn table(played: &[Played]) -> comfy_table::Table {
@@ -201,6 +208,9 @@ fn notes(cluster: &Cluster, first: &Rehearsal, played: &[Played]) -> Vec<String>
              they reach, and repeat what fails. Every channel has consumers."
         )
     }));
+    notes.push(format!(
+        "Each row is the worst of {SEEDS} runs. Nodes that are alike share their runs."
+    ));
     let lag = text::time(CONSUMER_LAG);
     notes.push(match cluster.has_gateway() {
         true => format!(
@@ -243,12 +253,15 @@ fn greatest<'a>(
     Some((counted(count, "message"), name))
 }
 
-fn json_of(played: &Played, to_survive: &Selection<'_>) -> Value {
+/// `played_as`: the outage of the run that is shown, which may be that of a node that is alike.
+fn json_of(played: &Played, played_as: &Outage, to_survive: &Selection<'_>) -> Value {
     let outage = &played.outage;
     json!({
         "name": outage.name(),
         "kind": outage.kind().name(),
         "description": outage.description(),
+        "played_as": played_as.name(),
+        "seed": played.seed,
         "must_survive": to_survive.contains(outage),
         "results": played.results(),
         "violation": played.outcome.violation,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_format::{counted, listed};
 
 use super::cluster::{Backlog, Cluster, NEW_MESSAGES_ONLY, Safety, Topic};
-use super::outage::{Kind, Outage};
+use super::outage::Kind;
 use super::reduce::DRAIN_MAX;
 use super::{Played, Rehearsal};
 use crate::plan::Durability;
@@ -46,11 +46,11 @@ pub(crate) fn advice(cluster: &Cluster, played: &[Played]) -> Vec<String> {
     let worst = |figure: fn(&Figures) -> u64| {
         let all = others.clone().filter_map(|it| Some((figure(&it.results()?.total), it)));
         let (count, worst) = all.max_by_key(|(count, _)| *count).filter(|(count, _)| *count > 0)?;
-        Some((count, &worst.outage))
+        Some((count, worst))
     };
     if cluster.nodes.len() > 1
         && cluster.nodes.iter().any(|node| node.min_replicas < 2)
-        && let Some((count, outage)) = worst(|it| it.under_replicated)
+        && let Some((count, Played { outage, .. })) = worst(|it| it.under_replicated)
     {
         advice.push(format!(
             "{} acknowledged with too few replicas {}, so a second failure could lose them; \
@@ -59,14 +59,14 @@ pub(crate) fn advice(cluster: &Cluster, played: &[Played]) -> Vec<String> {
             outage.circumstance()
         ));
     }
-    if let Some((_, outage)) = worst(|it| it.never_acknowledged) {
+    if let Some((_, Played { outage, .. })) = worst(|it| it.never_acknowledged) {
         advice.push(format!(
             "Publishers are refused for good {}. Add nodes, so that at least `min_replicas` of \
              them remain.",
             outage.circumstance()
         ));
     }
-    if let Some((count, outage)) = worst(|it| it.out_of_order) {
+    if let Some((count, Played { outage, .. })) = worst(|it| it.out_of_order) {
         advice.push(format!(
             "{} out of order {}. Order holds only among the nodes that a topic's home can reach.",
             messages_are(count),
@@ -75,15 +75,15 @@ pub(crate) fn advice(cluster: &Cluster, played: &[Played]) -> Vec<String> {
     }
     advice.extend(of_cut_consumers(played));
     advice.extend(of_waits(cluster, played));
-    if let Some((count, outage)) = worst(|it| it.delivered_twice) {
-        advice.push(of_duplicates(cluster, outage, count));
+    if let Some((count, played)) = worst(|it| it.delivered_twice) {
+        advice.push(of_duplicates(cluster, played, count));
     }
     advice
 }
 
 /// The figures of an outage with other settings.
-fn figures_with(changed: &Cluster, outage: &Outage) -> Option<Figures> {
-    let played = Rehearsal::new(changed, outage).ok()?.play(None);
+fn figures_with(changed: &Cluster, played: &Played) -> Option<Figures> {
+    let played = Rehearsal::new(changed, &played.outage).ok()?.play(played.seed);
     played.results().map(|results| results.total)
 }
 
@@ -120,7 +120,7 @@ fn of_waits(cluster: &Cluster, played: &[Played]) -> Option<String> {
     let (outage, wait) = (&worst.outage, wait_of(worst));
     let mut changed = cluster.clone();
     changed.set_gateways(true);
-    let shorter = figures_with(&changed, outage)?.message_wait_s;
+    let shorter = figures_with(&changed, worst)?.message_wait_s;
     let time = |seconds| text::time(Duration::from_secs_f64(seconds));
     (shorter <= wait / 2.0).then(|| {
         format!(
@@ -134,7 +134,8 @@ fn of_waits(cluster: &Cluster, played: &[Played]) -> Option<String> {
 }
 
 /// Tries the settings that can spare duplicates, and names the best one.
-fn of_duplicates(cluster: &Cluster, outage: &Outage, count: u64) -> String {
+fn of_duplicates(cluster: &Cluster, played: &Played, count: u64) -> String {
+    let outage = &played.outage;
     let mut draining = cluster.clone();
     draining.settings.drain_on_stop = cluster.settings.drain_on_stop.max(DRAIN_MAX);
     let mut trials = vec![(MACHINE, with_safety(cluster, Safety::Machine))];
@@ -145,7 +146,7 @@ fn of_duplicates(cluster: &Cluster, outage: &Outage, count: u64) -> String {
         (&it.nodes, &it.topics, it.settings) != (&cluster.nodes, &cluster.topics, cluster.settings)
     });
     let results = trials.iter().filter_map(|(setting, changed)| {
-        Some((figures_with(changed, outage)?.delivered_twice, setting))
+        Some((figures_with(changed, played)?.delivered_twice, setting))
     });
     let twice = format!("{} delivered twice {}", messages_are(count), outage.circumstance());
     match results.min() {
@@ -180,7 +181,7 @@ fn of_loss(cluster: &Cluster, played: &Played) -> String {
             None => format!("{loss}."),
         };
     };
-    match figures_with(&changed, outage).map(|figures| figures.lost) {
+    match figures_with(&changed, played).map(|figures| figures.lost) {
         Some(0) => format!("{cause}: {loss}; `{setting}` loses none."),
         Some(lost) => format!("{cause}: {loss}; `{setting}` still loses {}.", text::count(lost)),
         None => format!("{cause}: {loss}."),

@@ -52,7 +52,7 @@ fn rehearsal(cluster: &Cluster, name: &str) -> Rehearsal {
 }
 
 fn play(cluster: &Cluster, name: &str) -> Played {
-    let played = rehearsal(cluster, name).play(None);
+    let played = rehearsal(cluster, name).play(0);
     assert_eq!(played.outcome.violation, None, "{name}");
     played
 }
@@ -332,8 +332,8 @@ fn a_node_is_cut_off_also_in_a_cluster_without_zones() {
 fn the_page_says_that_publishers_never_recover_and_leaves_gossip_out() {
     let rehearsal = rehearsal(&pair(), "lose-node-n2");
     let mut recording = crate::render::Recording::new(&rehearsal.plan);
-    let played = rehearsal.play(Some(&mut recording));
-    let page = crate::render::html(&recording, &rehearsal.plan, &played.outcome);
+    let outcome = execute(&rehearsal.plan, Some(&mut recording));
+    let page = crate::render::html(&recording, &rehearsal.plan, &outcome);
     for part in ["<dd>for good</dd>", "for good</td>", "Publishers are refused for good"] {
         assert!(page.contains(part), "{part}");
     }
@@ -348,7 +348,34 @@ fn messages_wait_when_the_only_gateway_is_lost() {
     cluster.topics[0].rate = 10.0;
     cluster.set_gateways(false);
     cluster.nodes[0].has_gateway = true;
-    let figures = rehearsal(&cluster, "lose-node-n1").play(None).results().unwrap().total;
+    let figures = rehearsal(&cluster, "lose-node-n1").play(0).results().unwrap().total;
     assert!(figures.lost == 0 && figures.unfinished > 0, "{figures:?}");
     assert!(figures.message_wait_s > 20.0, "{figures:?}");
+}
+
+#[test]
+fn an_outage_shows_its_worst_run_and_shares_its_runs_only_with_nodes_that_are_alike() {
+    let mut cluster = pair();
+    cluster.set_gateways(true);
+    let runs_of = |cluster: &Cluster| {
+        let rehearsals = ["lose-node-n1", "lose-node-n2"].map(|name| rehearsal(cluster, name));
+        let trials = seeds::trials(cluster, &rehearsals).into_iter();
+        let mut played = rehearsals[0].play(0);
+        Vec::from_iter(trials.map(|trial| {
+            // Only one seed of each node loses messages.
+            let lost = if trial.seed == 1 { 5 + trial.rehearsal as u64 } else { 0 };
+            played.outcome.stats.results.as_mut().unwrap().total.lost = lost;
+            let run = Played {
+                outage: played.outage.clone(),
+                seed: trial.seed,
+                outcome: played.outcome.clone(),
+            };
+            (trial, run)
+        }))
+    };
+    let lost =
+        |cluster: &Cluster| [0, 1].map(|index| seeds::worst(index, &runs_of(cluster)).1.lost());
+    assert_eq!(lost(&cluster), [6, 6]);
+    cluster.nodes[0].durability = Durability::Memory;
+    assert_eq!(lost(&cluster), [5, 6]);
 }

@@ -87,9 +87,11 @@ fn config_files_are_guarded_and_a_saved_scenario_repeats_its_row() {
         assert!(format!("{}{}", outcome.stdout, outcome.stderr).contains(said), "{outcome:?}");
     }
 
-    let json = |words| serde_json::from_str::<Value>(&simulate(dir.path(), words).stdout).unwrap();
+    let json =
+        |words: &str| serde_json::from_str::<Value>(&simulate(dir.path(), words).stdout).unwrap();
     let row = json("what-if --nodes 3 --outage lose-node-n2 --save s --html h --json");
-    assert_eq!(row["outages"][0]["results"], json("run s/lose-node-n2.toml --json")["results"]);
+    let again = format!("run s/lose-node-n2.toml --seed {} --json", row["outages"][0]["seed"]);
+    assert_eq!(row["outages"][0]["results"], json(&again)["results"]);
     let page = std::fs::read_to_string(dir.path().join("h/lose-node-n2.html")).unwrap();
     assert!(page.contains("Node n2 was lost for good") && page.contains("acknowledged messages"));
 }

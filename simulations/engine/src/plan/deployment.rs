@@ -11,7 +11,7 @@ use super::{ClientPlaces, Durability, is_default};
 
 /// Most messages per second that a run publishes to all named topics together, unless
 /// `RATE_PER_NODE_MIN` asks for more.
-pub const SIMULATED_RATE_MAX: f64 = 60.0;
+pub const SIMULATED_RATE_MAX: f64 = 20.0;
 
 /// Fewest messages per second that a run publishes to a topic at each node. With fewer, a node
 /// could happen to have no unfinished message when it fails, and a loss would go unnoticed.
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn simulated_messages_add_up_to_the_real_rate() {
-        for (real, simulated) in [(0.5, 6.0), (20.0, 20.0), (60_000.0, 60.0), (0.0, 0.0)] {
+        for (real, simulated) in [(0.5, 6.0), (20.0, 20.0), (60_000.0, 20.0), (0.0, 0.0)] {
             let scale = scale(real, 0);
             assert_eq!(scale.rate(), simulated);
             assert!((scale.rate() * scale.weight() - real).abs() < 1e-9, "{scale:?}");
@@ -188,9 +188,9 @@ mod tests {
 
     #[test]
     fn a_limit_leaves_as_many_seconds_of_room_as_the_real_one() {
-        assert_eq!(scale(6_000.0, 0).of_limit(12_000), 120);
-        assert_eq!(scale(6_000.0, 1_000_000).of_limit(1_012_000), 50 + 120);
-        assert_eq!(scale(6_000.0, 1_000_000).of_limit(500_000), 25);
-        assert_eq!(scale(6_000.0, 0).of_limit(1), 1);
+        assert_eq!(scale(2_000.0, 0).of_limit(12_000), 120);
+        assert_eq!(scale(2_000.0, 1_000_000).of_limit(1_012_000), 50 + 120);
+        assert_eq!(scale(2_000.0, 1_000_000).of_limit(500_000), 25);
+        assert_eq!(scale(2_000.0, 0).of_limit(1), 1);
     }
 }
