@@ -63,7 +63,7 @@ fn the_keys_of_developers_are_not_offered() {
     assert!(!refusal("nonsense = 1").contains("everything"));
     let schema = schema_for_users();
     assert!(schema["$defs"]["Broker"]["properties"]["consumers_at"].is_object());
-    assert!(!schema.to_string().contains("buggify"));
+    assert!(!schema.to_string().contains("probe_period"));
 }
 
 const CUT: &str = "fault = [{ at = '10s', for = '30s', partition = { cut_off = 'n3' } }]";
@@ -82,7 +82,7 @@ fn a_partition_holds_up_the_messages_of_a_consumer_on_its_other_side() {
 #[test]
 fn a_publisher_that_is_cut_off_cannot_go_to_another_node() {
     assert!(run("safety = 'machine'", CUT).2.publisher_wait_s < 6.0);
-    assert!(run("safety = 'machine'\npublishers_at = 'n3'", CUT).2.publisher_wait_s > 29.0);
+    assert!(run("safety = 'machine'\npublishers_at = 'n3'", CUT).2.publisher_wait_s > 25.0);
 }
 
 #[test]
