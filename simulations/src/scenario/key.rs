@@ -27,7 +27,7 @@ pub(super) fn spelling<'a>(table: &toml::Table, name: &'a str) -> &'a str {
 }
 
 /// A key, whether the file has it or not. A value of a wrong type counts as missing:
-/// [`schema::check`](super::schema::check) has refused such a file before.
+/// [`schema::check_file`](super::schema::check_file) has refused such a file before.
 #[derive(Clone, Debug)]
 pub(super) struct Key<'a> {
     value: Option<&'a Value>,
