@@ -96,7 +96,7 @@ def test_each_side_has_one_problem_and_no_advice_to_delete(three, cut_off, brows
         assert browser.all(".health .level") == ["Error"], browser.text()
         assert "delete" not in browser.run("return document.querySelector('.health').textContent").lower()
 
-    browser.open(lone, "/topics/invoices/print")
+    browser.open(lone, "/topics/orders/billing")
     browser.press("Delete the channel…")
     assert browser.all(".ask[open] p")[0].startswith(f"The change also applies to the messages on {larger.http}")
 
