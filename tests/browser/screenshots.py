@@ -145,8 +145,8 @@ def main():
     nodes = cluster.nodes
     for topic in TOPICS:
         cluster.publish(topic)
-    # A process of its own, whose many connections end with it.
-    trading = multiprocessing.Process(target=trade, args=(nodes,), daemon=True)
+    # A process of its own, whose many connections end with it. It is forked, because nodes cannot be pickled.
+    trading = multiprocessing.get_context("fork").Process(target=trade, args=(nodes,), daemon=True)
     trading.start()
     browser = Browser()
     windows = []
