@@ -94,6 +94,8 @@ pub fn main(mut change_flags: ChangeFlags, words: &[String]) -> Started {
         }
         match verb {
             Verb::Set | Verb::Edit => {
+                // A node that has joined since the first view is a member, and gets the policies.
+                let view = change_flags.node.view().await?;
                 Outsiders::of(&view).await?.check_none("the policies do not apply to")
             }
             Verb::Get | Verb::Remove => Ok(()),

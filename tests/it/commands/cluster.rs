@@ -90,6 +90,35 @@ fn policies_are_set_edited_and_removed_for_all_nodes() {
 }
 
 #[test]
+fn a_node_that_joins_while_policies_are_edited_gets_them() {
+    let mut cluster = Cluster::of(1);
+    let folder = tempfile::tempdir().expect("a folder");
+    let open = folder.path().join("open");
+    let mut edit = command_of(env!("CARGO_BIN_EXE_grapevine"));
+    edit.args(["policy", "edit", "-yes", "-nsqd-http-address", &cluster.nodes[0].http()]);
+    edit.env("OPEN", &open).env("TEXT", policy("max_messages = 5"));
+    edit.env(
+        "VISUAL",
+        r#": >"$OPEN"; while [ -e "$OPEN" ]; do sleep 0.1; done; printf %s "$TEXT" >"#,
+    );
+    let editing = std::thread::spawn(|| run_to_exit(edit));
+    eventually("the editor is open", || open.exists());
+
+    let mut late = Nsqd::prepare(&["-node-id=1"]);
+    late.set_seeds(vec![cluster.nodes[0].gossip()]);
+    late.launch();
+    cluster.nodes.push(late);
+    cluster.wait_until_known(&[0, 1]);
+    std::fs::remove_file(&open).expect("removed");
+
+    let outcome = editing.join().expect("the command ends");
+    assert_eq!(outcome.code, Some(0), "{outcome:?}");
+    eventually("the late node has the policies", || {
+        cluster.nodes[1].get("/config/policy").text() == policy("max_messages = 5")
+    });
+}
+
+#[test]
 fn policies_that_drop_messages_are_saved_only_after_a_question() {
     let cluster = two_with(b"1\n2");
     let node = &cluster.nodes[0];
