@@ -17,7 +17,7 @@ use crate::id_bits::Redraw;
 use crate::identity::ClusterId;
 use crate::membership::Absences;
 use crate::message::{Liveness, LookupNote};
-use crate::node_state::ProducerId;
+use crate::node_state::{Name, ProducerId};
 use crate::producer::{Producer, ProducerRecord};
 use crate::registrar::Registrar;
 use crate::view::{LookupView, debug_producer};
@@ -71,6 +71,11 @@ impl Handle {
     pub async fn missed_channels(&self) -> Vec<MissedChannel> {
         self.shared.channels_missed.notified().await;
         self.shared.cluster.lock().catalogue().missed_channels()
+    }
+
+    /// See [`Catalogue::topics_awaiting_channels`].
+    pub fn topics_awaiting_channels(&self) -> Vec<Name> {
+        self.shared.cluster.lock().catalogue().topics_awaiting_channels()
     }
 
     /// See [`Cluster::silence`].

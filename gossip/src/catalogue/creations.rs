@@ -240,9 +240,11 @@ impl Catalogue {
         }
     }
 
-    /// Whether the consumer of a channel that was just left alone may still be on its way here.
-    pub(crate) fn may_get_channel(&self) -> bool {
-        self.creations.left_alone.keys().any(|name| !nsqd_has(&self.own, name))
+    /// The topics that must keep their finished messages for a channel. It was missed, or it was
+    /// just left alone, and its consumer may still be on its way here.
+    pub fn topics_awaiting_channels(&self) -> Vec<Name> {
+        let lacking = self.creations.left_alone.keys().filter(|name| !nsqd_has(&self.own, name));
+        lacking.chain(self.creations.missed.keys()).map(|name| name.topic.clone()).collect()
     }
 
     /// The time of creation of a channel of this node, also from before its start.

@@ -49,9 +49,7 @@ impl Cluster {
     /// For how long a channel may have been created without this node's knowledge. With several
     /// causes it is the shortest time. `None`: all members answer.
     pub fn silence(&self, now: Moment) -> Option<Duration> {
-        let awaits_channel =
-            self.catalogue.has_missed_channels() || self.catalogue.may_get_channel();
-        if self.membership.has_checks() || awaits_channel {
+        if self.membership.has_checks() {
             return Some(Duration::ZERO);
         }
         let may_be_apart = !self.catalogue.has_joined()

@@ -2,8 +2,10 @@
 //!
 //! A consumer may subscribe with a new channel at a node that this one cannot reach. The channel
 //! comes here when the contact is back, and needs the messages that the others have finished since.
-//! Both sides of a network partition hold, because a channel can be made on either.
+//! Both sides of a network partition hold, because a channel can be made on either. While all
+//! members answer, only a topic that awaits a new channel keeps its files.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,14 +66,12 @@ impl HoldLimit {
 
     fn reached_at(review: HoldReview) -> Option<Self> {
         let HoldReview { silence, held_bytes, free_bytes } = review;
-        if silence.is_some_and(|time| time >= HOLD_TIME_MAX) {
-            Some(Self::Time)
-        } else if held_bytes >= HOLD_BYTES_MAX {
+        if held_bytes >= HOLD_BYTES_MAX {
             Some(Self::Bytes)
         } else if held_bytes >= free_bytes.saturating_add(held_bytes) / SPACE_SHARE {
             Some(Self::DiskSpace)
         } else {
-            None
+            silence.filter(|time| *time >= HOLD_TIME_MAX).map(|_| Self::Time)
         }
     }
 }
@@ -82,6 +82,8 @@ struct State {
     first_review_at: Option<Moment>,
     /// When a member was last silent within the limit of time.
     needed_at: Option<Moment>,
+    /// When each topic has last awaited a channel.
+    awaiting: BTreeMap<Arc<str>, Moment>,
     /// How often each of [`HoldLimit::ALL`] has ended the hold.
     ends: [u64; 3],
 }
@@ -91,9 +93,15 @@ struct State {
 pub struct Hold(Arc<Mutex<State>>);
 
 impl Hold {
-    /// Whether the files of finished messages stay.
-    pub fn is_on(&self) -> bool {
-        self.0.lock().is_on
+    /// Whether the files of a topic's finished messages stay.
+    pub fn keeps(&self, topic: &str) -> bool {
+        let state = self.0.lock();
+        state.is_on || state.awaiting.contains_key(topic)
+    }
+
+    /// Keeps the files of topics to which a channel may soon come. Call it before each review.
+    pub fn await_channels(&self, now: Moment, topics: Vec<Arc<str>>) {
+        self.0.lock().awaiting.extend(topics.into_iter().map(|topic| (topic, now)));
     }
 
     /// How often a limit has ended the hold.
@@ -121,6 +129,8 @@ impl Hold {
         // One member may be back while another has been silent for too long.
         let silence = review.silence.filter(|_| !is_needed);
         let limit = HoldLimit::reached_at(HoldReview { silence, ..review });
+        let has_room = limit.is_none_or(|it| it == HoldLimit::Time);
+        state.awaiting.retain(|_, at| has_room && now.since(*at) < HOLD_LINGER);
         let was_on = std::mem::replace(&mut state.is_on, is_needed && limit.is_none());
         let limit = limit.filter(|_| was_on)?;
         state.ends[limit as usize] += 1;
@@ -153,7 +163,24 @@ mod tests {
             (4 * SECOND + HOLD_LINGER, ALL_ANSWER, true),
             (5 * SECOND + HOLD_LINGER, ALL_ANSWER, false),
         ] {
-            assert_eq!((hold.review(at(time), review), hold.is_on()), (None, is_on), "{time:?}");
+            assert_eq!(hold.review(at(time), review), None);
+            assert_eq!(hold.keeps("t"), is_on, "{time:?}");
+        }
+    }
+
+    #[test]
+    fn a_topic_that_awaits_a_channel_holds_alone_and_within_the_limits() {
+        let long_dead = HoldReview { silence: Some(HOLD_TIME_MAX), ..ALL_ANSWER };
+        for (time, review, keeps) in [
+            (SECOND, ALL_ANSWER, true),
+            (SECOND, long_dead, true),
+            (SECOND, HoldReview { held_bytes: HOLD_BYTES_MAX, ..long_dead }, false),
+            (HOLD_LINGER, ALL_ANSWER, false),
+        ] {
+            let hold = Hold::default();
+            hold.await_channels(at(Duration::ZERO), vec!["t".into()]);
+            hold.review(at(time), review);
+            assert_eq!((hold.keeps("t"), hold.keeps("other")), (keeps, false), "{review:?}");
         }
     }
 
@@ -169,10 +196,10 @@ mod tests {
             hold.review(at(Duration::ZERO), SILENT);
             assert_eq!(hold.review(at(HOLD_TIME_MAX), review), Some(limit));
             assert_eq!(hold.review(at(HOLD_TIME_MAX + SECOND), review), None);
-            assert_eq!((hold.is_on(), hold.ends_by(limit)), (false, 1));
+            assert_eq!((hold.keeps("t"), hold.ends_by(limit)), (false, 1));
 
             hold.review(at(HOLD_TIME_MAX + 2 * SECOND), SILENT);
-            assert!(hold.is_on(), "{limit:?}");
+            assert!(hold.keeps("t"), "{limit:?}");
         }
     }
 }

@@ -481,7 +481,7 @@ impl<D: Disk> StoredTopic<D> {
         let is_aging =
             quiet_rounds > 0 && quiet_rounds.is_multiple_of(EXPIRY_ROUNDS) && self.ages();
         let expires_soon = self.expires_soon.load(Ordering::Relaxed);
-        let has_hold_ended = self.held_bytes() > 0 && !self.lock().settings().hold.is_on();
+        let has_hold_ended = self.held_bytes() > 0 && !self.lock().is_holding();
         // Held chapters are removed only while their topic is not idle.
         self.is_touched.fetch_or(has_hold_ended, Ordering::Relaxed);
         let must_free = is_disk_full || has_hold_ended;

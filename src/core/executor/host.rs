@@ -112,8 +112,8 @@ pub trait Host {
     /// Whether publishes are refused, because the disk is full or fails.
     fn is_disk_full(&self) -> bool;
 
-    /// Whether the node's [hold](grapevine_broker::Hold) is on.
-    fn is_holding(&self) -> bool;
+    /// Whether the node's [hold](grapevine_broker::Hold) keeps the files of a topic.
+    fn is_holding(&self, topic: &str) -> bool;
 
     /// The capacity that the disk and its limit leave for the retained messages of other nodes.
     fn capacity_for_retained(&self) -> Capacity;

@@ -35,7 +35,7 @@ impl<H: Host> Executor<'_, H> {
         // No message may outlast its retention.
         let may_hold = !state.channels.contains_key(&Reader::Retention) && !host.is_disk_full();
         drop(replicator);
-        let is_held = is_replayed || may_hold && host.is_holding();
+        let is_held = is_replayed || may_hold && host.is_holding(&chapter.topic);
         if is_held {
             let until = host.now().mono + HELD_REVIEW_PERIOD;
             let free = PostponedFree { until, below, is_final };

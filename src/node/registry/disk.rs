@@ -90,9 +90,10 @@ impl Registry {
     /// Begins or ends the hold, which may take a share of `free_bytes`. Returns the bytes it has.
     pub(super) fn review_hold(&self, free_bytes: u64) -> u64 {
         let held_bytes = self.held_bytes();
-        let review =
-            HoldReview { silence: self.cluster.handle().silence(), held_bytes, free_bytes };
-        let limit = self.settings.hold.review(self.clock.moment(), review);
+        let (cluster, now) = (self.cluster.handle(), self.clock.moment());
+        self.settings.hold.await_channels(now, cluster.topics_awaiting_channels());
+        let review = HoldReview { silence: cluster.silence(), held_bytes, free_bytes };
+        let limit = self.settings.hold.review(now, review);
         if let Some(limit) = limit.filter(|_| held_bytes > 0) {
             info!(
                 limit = limit.name(),

@@ -74,8 +74,8 @@ impl Host for Registry {
         }
     }
 
-    fn is_holding(&self) -> bool {
-        self.settings.hold.is_on()
+    fn is_holding(&self, topic: &str) -> bool {
+        self.settings.hold.keeps(topic)
     }
 
     fn is_disk_full(&self) -> bool {

@@ -308,11 +308,11 @@ fn a_channel_is_missed_after_all_if_its_consumer_arrives_late() {
     for (seconds, expected) in [(0, &NONE[..]), (15, &["c"]), (600, &NONE)] {
         let mut node = Node::settled();
         node.hear_at_once("c");
-        assert!(node.catalogue.may_get_channel());
+        assert_eq!(node.catalogue.topics_awaiting_channels().len(), 1);
         node.wait(seconds);
         node.subscribe("c");
         assert_eq!(node.take_missed(), expected, "after {seconds} s");
-        assert!(!node.catalogue.may_get_channel());
+        assert_eq!(node.catalogue.topics_awaiting_channels(), []);
     }
 }
 

@@ -111,11 +111,15 @@ impl<D: Disk> Topic<D> {
         Some(self.channels.get(channel)?.lacks_before()?.min(now.wall + 1))
     }
 
+    pub(crate) fn is_holding(&self) -> bool {
+        self.settings.hold.keeps(&self.name)
+    }
+
     /// The logs whose finished records stay because of the hold.
     pub(super) fn held_logs(&self) -> Vec<LogId> {
         // A log that keeps messages in memory would have to write them.
         let can_hold = !self.is_disk_full && self.logs.own.records.writes_through();
-        if !can_hold || !self.settings.hold.is_on() {
+        if !can_hold || !self.is_holding() {
             return Vec::new();
         }
         // A retention decides by itself how long chapters stay.

@@ -150,8 +150,8 @@ impl Host for Machine<'_> {
         self.process.borrow_mut().has_new_settings = true;
     }
 
-    fn is_holding(&self) -> bool {
-        self.process.borrow().hold().is_on()
+    fn is_holding(&self, topic: &str) -> bool {
+        self.process.borrow().hold().keeps(topic)
     }
 
     fn is_disk_full(&self) -> bool {

@@ -271,14 +271,23 @@ impl World<'_> {
 
     /// Whether two nodes go on with an exchange after their first frames, which have their cluster
     /// ids.
-    fn greet(&self, b: &mut Brokers, one: usize, other: usize) -> bool {
+    fn greet(&mut self, b: &mut Brokers, one: usize, other: usize) -> bool {
         let clusters = [one, other].map(|at| self.nodes[at].cluster.as_ref());
         let [Some(own), Some(theirs)] = clusters else { return false };
         if own.id().is_drawn() && theirs.id().is_drawn() && own.id() != theirs.id() {
             return false;
         }
-        for (at, cluster) in [(one, own), (other, theirs)] {
-            self.on_machine(b, at, |it| Executor::new(it).note_merges(cluster.merges()));
+        for (at, merges) in [(one, own.merges()), (other, theirs.merges())] {
+            let has_merged = self.on_machine(b, at, |machine| {
+                let executor = Executor::new(machine);
+                let before = executor.merged_at();
+                executor.note_merges(merges);
+                executor.merged_at() != before
+            });
+            if has_merged == Some(true) {
+                let line = "has merged with another group, and takes no earlier deletion from it";
+                self.record(Some(at), What::Decision { line: line.to_owned() });
+            }
         }
         true
     }
