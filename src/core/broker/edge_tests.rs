@@ -425,7 +425,7 @@ fn touching_a_message_again_and_again_costs_no_memory() {
     let mut deliver = |message: Delivery<'_>| id = message.id;
     topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
     for i in 1..10_000 {
-        topic.touch("c", BY, id, later(NOW, Duration::from_micros(i))).expect("in flight");
+        topic.touch("c", BY, id, None, later(NOW, Duration::from_micros(i))).expect("in flight");
     }
     let noted = topic.channel_named("c").consumers().deadlines_noted(BY);
     assert!(noted < 100, "{noted} deadlines for one message");

@@ -141,7 +141,7 @@ pub use topic::limits::LimitStats;
 pub use topic::order::{Blocked, OrderLimits};
 pub use topic::peek::{
     BodyFilter, JobAction, JobChange, JobFilter, LISTED_JOBS_MAX, MessageState, PeekLimits, Search,
-    SearchFilter, Seen, ShownId, Wants,
+    SearchFilter, Seen, ShownId,
 };
 pub use topic::recovery::{Missing, missing};
 pub use topic::replication::ChapterUpdates;

@@ -392,7 +392,7 @@ fn step_once(
         Step::Touch { channel, pick } => {
             let mut touched = None;
             answer(world, channel, pick, |world, by, id, number| {
-                world.topic().touch(&channel_name(channel), by, id, now).expect("in flight");
+                world.topic().touch(&channel_name(channel), by, id, None, now).expect("in flight");
                 touched = Some(number);
             });
             if let Some(number) = touched {

@@ -293,16 +293,6 @@ impl DeferredPublish {
             .then(|| Self { pending: PendingMessage::new(log_id, record), due: due() })
     }
 
-    /// The deferred publishes from `first` to the end of a log.
-    pub(crate) fn all_from<D: Disk>(
-        log_id: LogId,
-        log: &mut Log<D>,
-        first: Position,
-        now: Now,
-    ) -> io::Result<Vec<Self>> {
-        Self::all_in(log_id, log, first..log.end(), now)
-    }
-
     /// The deferred publishes within a range of a log.
     pub(crate) fn all_in<D: Disk>(
         log_id: LogId,

@@ -253,7 +253,7 @@ impl<H: Host> Executor<'_, H> {
                 && *ends_pause
                 && *entry.value() == Value::Resumed
             {
-                self.follow_pause_or(queue, Some(false));
+                self.follow_pause(queue, Some(false));
                 continue;
             }
             if let Subject::Queue(queue, Aspect::Creation) = subject {
@@ -319,8 +319,8 @@ impl<H: Host> Executor<'_, H> {
         };
         let cutoff = || cutoff.expect("an emptying or a deletion has a cutoff");
         match aspect {
-            Aspect::Pause => self.follow_pause(queue),
-            Aspect::NodePause if self.has_home(queue.topic()) => self.follow_pause(queue),
+            Aspect::Pause => self.follow_pause(queue, None),
+            Aspect::NodePause if self.has_home(queue.topic()) => self.follow_pause(queue, None),
             Aspect::NodePause | Aspect::Recreation => {}
             Aspect::Creation => self.follow_creation(queue, &[]),
             Aspect::Emptying => self.follow_emptying(queue, cutoff()),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grapevine_broker::{
     ConsumerId, ConsumerSettings, Delivery, DiskReads, Listener, Locality, MessageState,
-    PeekLimits, Pull, PullLimits, Pulled, Signal, SubscribeError,
+    PeekLimits, Pull, PullLimits, Pulled, Seen, Signal, SubscribeError,
 };
 use grapevine_executor::HostedTopic as _;
 use grapevine_net::task;
@@ -310,24 +310,20 @@ impl HttpConsumer {
                 take(Receipt { node, topic, channel, id, attempts, serial }, message);
             });
             core.set_ready(channel, by, 0);
-            taken.map(|id| core.touch_for(channel, by, id, Some(timeout), now));
+            taken.map(|id| core.touch(channel, by, id, Some(timeout), now));
             pulled
         })
     }
 
-    /// Shows the ids and bodies of the first `count` waiting messages, and takes none.
+    /// The first `count` waiting messages, or as many as one peek reads. It takes none.
     ///
     /// # Errors
     ///
     /// The log cannot be read.
-    pub(crate) fn peek(&self, count: usize, show: impl Fn(u64, &[u8])) -> io::Result<()> {
-        let limits = PeekLimits { messages_max: count, body_bytes_max: 0 };
-        let wants = |id: u64, body: &[u8]| {
-            show(id, body);
-            true
-        };
+    pub(crate) fn peek(&self, count: usize) -> io::Result<Vec<Seen>> {
+        let limits = PeekLimits { messages_max: count, body_bytes_max: usize::MAX };
         self.topic.with_at(self.registry.now(), |core, now, _| {
-            core.peek_where(&self.channel, MessageState::Waiting, limits, &wants, now).map(drop)
+            Ok(core.peek(&self.channel, MessageState::Waiting, limits, now)?.unwrap_or_default())
         })
     }
 
@@ -393,7 +389,7 @@ impl HttpConsumer {
                     deliveries.end(id);
                     // After a replay, another consumer may have the message at the same attempt.
                     // The touch fails then.
-                    core.touch_for(channel, by, id, None, now).map(|()| {
+                    core.touch(channel, by, id, None, now).map(|()| {
                         core.reject(channel, id, detail, wakes);
                     })
                 }
@@ -407,7 +403,7 @@ impl HttpConsumer {
                         delivery.set_timeout(timeout);
                     }
                     self.need_for(delivery.timeout(), now.mono);
-                    core.touch_for(channel, by, id, Some(delivery.timeout()), now)
+                    core.touch(channel, by, id, Some(delivery.timeout()), now)
                 }
             };
             answered.map_err(|_| AnswerError::NotInFlight)

@@ -176,7 +176,7 @@ impl<'a> DeadLetters<'a> {
         from: Option<BacklogEnd>,
         count: usize,
     ) -> io::Result<(Vec<StoredMessage<'static>>, BacklogEnd)> {
-        self.topic.core.lock().read_backlog_up_to(from, count)
+        self.topic.core.lock().read_backlog(from, count)
     }
 
     /// The first dead letter, if this is a dead-letter topic without a channel. May read files.

@@ -216,7 +216,7 @@ fn left(
     }
     let mut from = None;
     loop {
-        let (letters, end) = core.read_backlog(from)?;
+        let (letters, end) = core.read_backlog(from, usize::MAX)?;
         if letters.is_empty() {
             return Ok(left);
         }

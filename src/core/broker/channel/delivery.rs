@@ -7,6 +7,7 @@ use std::time::Duration;
 use grapevine_storage::{Disk, Log, LogId, Record};
 
 use super::Channel;
+use super::merge::UNREAD;
 use crate::clock::{ClockSteps, Now, Stamp};
 use crate::consumers::Consumer;
 use crate::cursor::ChannelCursor;
@@ -345,7 +346,7 @@ impl Filling<'_> {
         while self.wants_more()
             && !self.channel.cursors.wait_for_repair()
             && !self.channel.reads_no_further()
-            && let Some((log_id, until_id)) = self.channel.oldest_unread(logs)
+            && let Some((log_id, until_id)) = self.channel.oldest(logs, UNREAD)
         {
             self.until_id = Some(until_id);
             if !self.read_log(logs, log_id, 0)? {
@@ -389,7 +390,7 @@ impl Filling<'_> {
         if !logs.has_others() || !self.channel.cursors.has_replay() {
             return self.channel.cursors.next_to_read();
         }
-        let (log_id, until_id) = self.channel.oldest_unread(logs)?;
+        let (log_id, until_id) = self.channel.oldest(logs, UNREAD)?;
         self.until_id = Some(until_id);
         Some(log_id)
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use grapevine_storage::{Disk, Log, LogId, Record};
 
+use super::merge::NEW;
 use super::{Channel, Handling};
 use crate::Rules;
 use crate::clock::{ClockSteps, Now};
@@ -83,7 +84,7 @@ impl Channel {
         bytes_left: &mut usize,
     ) -> io::Result<()> {
         while self.limited().overflows(&rules)
-            && let Some((id, until_id)) = self.oldest_new(logs)
+            && let Some((id, until_id)) = self.oldest(logs, NEW)
             && let Some(log) = logs.get_mut(id)
             && let Some(mut cursor) = self.cursors.take(id)
         {

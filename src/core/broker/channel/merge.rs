@@ -14,25 +14,20 @@ use crate::topic_log::TopicLogs;
 /// Where the messages begin that count in one log, if it has any.
 type Start = fn(&ChannelCursor) -> Option<Position>;
 
-const UNREAD: Start = |cursor| Some(cursor.front());
-const NEW: Start = |cursor| cursor.has_new().then_some(cursor.next);
+/// All unread messages.
+pub(super) const UNREAD: Start = |cursor| Some(cursor.front());
+
+/// The same without replayed ones.
+pub(super) const NEW: Start = |cursor| cursor.has_new().then_some(cursor.next);
 
 impl Channel {
-    /// The log with the oldest unread message, and the id from which on another log has one that
+    /// The log with the oldest message, and the id from which on another log has one that
     /// is at least as old. Of two records with one id, a replayed one comes last.
-    pub(super) fn oldest_unread<D: Disk>(
+    pub(super) fn oldest<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
+        start: Start,
     ) -> Option<(LogId, u64)> {
-        self.oldest(logs, UNREAD)
-    }
-
-    /// The same without replayed messages.
-    pub(super) fn oldest_new<D: Disk>(&mut self, logs: &mut TopicLogs<D>) -> Option<(LogId, u64)> {
-        self.oldest(logs, NEW)
-    }
-
-    fn oldest<D: Disk>(&mut self, logs: &mut TopicLogs<D>, start: Start) -> Option<(LogId, u64)> {
         if self.cursors.readable().nth(1).is_none() {
             return Some((self.cursors.first_readable()?, u64::MAX));
         }
@@ -57,16 +52,8 @@ impl Channel {
         Some((oldest?.2, until_id))
     }
 
-    /// The id of the first unread message of a log; 0 if that cannot be read.
-    pub(super) fn first_unread_id<D: Disk>(
-        &mut self,
-        logs: &mut TopicLogs<D>,
-        log_id: LogId,
-    ) -> Option<u64> {
-        self.read_head(logs, log_id, UNREAD)
-    }
-
-    fn read_head<D: Disk>(
+    /// The id of the first message of a log; 0 if that cannot be read.
+    pub(super) fn read_head<D: Disk>(
         &mut self,
         logs: &mut TopicLogs<D>,
         log_id: LogId,

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use grapevine_storage::{Disk, LogId, Record};
 
 use super::Channel;
+use super::merge::UNREAD;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::key_check::KeyCheck;
 use crate::key_queues::{KeyQueues, UNKNOWN_KEY, UNREADABLE_KEY};
@@ -200,7 +201,7 @@ impl Channel {
             return u64::MAX;
         }
         let readable = Vec::from_iter(self.cursors.readable()).into_iter();
-        readable.filter_map(|log_id| self.first_unread_id(logs, log_id)).min().unwrap_or(u64::MAX)
+        readable.filter_map(|log_id| self.read_head(logs, log_id, UNREAD)).min().unwrap_or(u64::MAX)
     }
 
     /// Reads the keys of some of the messages that were restored from the journal, which stores no

@@ -190,25 +190,13 @@ impl<D: Disk> Topic<D> {
         Ok(is_found)
     }
 
-    /// Reads the oldest messages of the topic's backlog, all from one log. Returns them and where
-    /// they end. To continue, pass the end that the last call returned as `from`.
+    /// Reads up to `count` of the oldest messages of the topic's backlog, all from one log. Returns
+    /// them and where they end. To continue, pass the end that the last call returned as `from`.
     ///
     /// # Errors
     ///
     /// When the log cannot be read.
     pub fn read_backlog(
-        &mut self,
-        from: Option<BacklogEnd>,
-    ) -> io::Result<(Vec<StoredMessage<'static>>, BacklogEnd)> {
-        self.read_backlog_up_to(from, DEAD_LETTERS_MAX)
-    }
-
-    /// Like [`read_backlog`](Self::read_backlog), but reads at most `count` messages.
-    ///
-    /// # Errors
-    ///
-    /// When the log cannot be read.
-    pub fn read_backlog_up_to(
         &mut self,
         from: Option<BacklogEnd>,
         count: usize,
@@ -417,12 +405,12 @@ mod tests {
         let mut topic = topic_named("t.c.dead", &MemoryDisk::default(), 100);
         let ids = IdSource::new(1, 0);
         publish(&mut topic, &ids, &["x"; DEAD_LETTERS_MAX + 1], 0);
-        let (first, end) = topic.read_backlog(None).expect("reads");
-        let (second, last) = topic.read_backlog(Some(end)).expect("reads");
+        let (first, end) = topic.read_backlog(None, usize::MAX).expect("reads");
+        let (second, last) = topic.read_backlog(Some(end), usize::MAX).expect("reads");
         assert_eq!((first.len(), second.len()), (DEAD_LETTERS_MAX, 1));
         publish(&mut topic, &ids, &["new"], 0);
         assert!(topic.drop_backlog_before(last) && !topic.drop_backlog_before(end));
-        assert_eq!(topic.read_backlog(None).expect("reads").0[0].body[..], *b"new");
+        assert_eq!(topic.read_backlog(None, usize::MAX).expect("reads").0[0].body[..], *b"new");
     }
 
     #[test]

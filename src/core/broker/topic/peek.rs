@@ -27,12 +27,6 @@ use crate::topic::Topic;
 /// The most bytes of the log that one peek reads. Many of the messages in them may not be waiting.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// The extra bytes that a pending message is charged in a peek, because each needs its own read.
-const PENDING_READ_BYTES: usize = 1 << 10;
-
-/// Selects messages by id and body.
-pub type Wants<'a> = &'a dyn Fn(u64, &[u8]) -> bool;
-
 /// Gives the id under which a message is shown, from the id and the origin of its record.
 pub type ShownId = fn(u64, &[u8]) -> u64;
 
@@ -89,37 +83,18 @@ impl<D: Disk> Topic<D> {
         limits: PeekLimits,
         now: Now,
     ) -> io::Result<Option<Vec<Seen>>> {
-        self.peek_where(channel, state, limits, &|_, _| true, now)
-    }
-
-    /// As [`peek`](Self::peek), for the messages that `wants` selects among the first 16 MiB.
-    ///
-    /// # Errors
-    ///
-    /// When the log cannot be read.
-    pub fn peek_where(
-        &mut self,
-        channel: &str,
-        state: MessageState,
-        limits: PeekLimits,
-        wants: Wants<'_>,
-        now: Now,
-    ) -> io::Result<Option<Vec<Seen>>> {
         let Some(channel) = self.channels.get(channel).filter(|_| !self.is_exiting) else {
             return Ok(None);
         };
-        let mut peek = Peek::new(limits, wants);
+        let mut peek = Peek::new(limits);
         for (pending, seen) in pending_in(channel.pending(), state, now) {
             if !peek.wants_more() {
                 break;
             }
             // A damaged record cannot be delivered, so it is not shown.
             self.logs.body_of(pending, &mut |body| {
-                if wants(pending.id, body) {
-                    peek.add(seen.clone(), body);
-                } else {
-                    peek.count_read(body.len() + PENDING_READ_BYTES);
-                }
+                peek.count_read(body.len().min(limits.body_bytes_max));
+                peek.add(seen.clone(), body);
             })?;
         }
         if state == MessageState::InFlight {
@@ -141,17 +116,16 @@ impl<D: Disk> Topic<D> {
 }
 
 /// A peek that is under way.
-struct Peek<'a> {
+struct Peek {
     limits: PeekLimits,
-    wants: Wants<'a>,
     /// Bytes of the log that it may still read.
     bytes_left: usize,
     seen: Vec<Seen>,
 }
 
-impl<'a> Peek<'a> {
-    const fn new(limits: PeekLimits, wants: Wants<'a>) -> Self {
-        Self { limits, wants, bytes_left: READ_BYTES_MAX, seen: Vec::new() }
+impl Peek {
+    const fn new(limits: PeekLimits) -> Self {
+        Self { limits, bytes_left: READ_BYTES_MAX, seen: Vec::new() }
     }
 
     const fn wants_more(&self) -> bool {
@@ -197,7 +171,7 @@ impl<'a> Peek<'a> {
                 self.count_read(record.body.len() + 1);
                 let is_shown =
                     cursor.is_unread(&record) && (record.deliver_at > now.wall) == wants_deferred;
-                if is_shown && (self.wants)(record.id, record.body) {
+                if is_shown {
                     let mut seen = Seen::of(record.id, record.timestamp);
                     seen.due = if wants_deferred { record.deliver_at } else { 0 };
                     self.add(seen, record.body);
@@ -307,9 +281,6 @@ mod tests {
         let one = PeekLimits { messages_max: 1, body_bytes_max: 0 };
         let seen = topic.peek("c", MessageState::Waiting, one, NOW).expect("reads").expect("there");
         assert_eq!((seen.len(), seen[0].bytes, seen[0].body.len()), (1, 4, 0));
-        let found =
-            topic.peek_where("c", MessageState::Waiting, one, &|_, it| it == b"second", NOW);
-        assert_eq!(found.expect("reads").expect("there")[0].bytes, 6);
         assert_eq!(topic.peek("d", MessageState::Waiting, one, NOW).expect("reads"), None);
     }
 }

@@ -263,7 +263,7 @@ impl<D: Disk> Topic<D> {
         if log.role() == Some(Role::Demoted) {
             return Ok((end, Vec::new()));
         }
-        log.deferred.extend(DeferredPublish::all_from(id, &mut log.records, first, now)?);
+        log.deferred.extend(DeferredPublish::all_in(id, &mut log.records, first..end, now)?);
         if let Some(dedup) = &mut self.dedup {
             dedup.recall_appended(name, &mut log.records, first, now)?;
         }

@@ -170,26 +170,12 @@ impl<D: Disk> Topic<D> {
     }
 
     /// TOUCH: the message's timeout starts again, up to `--max-msg-timeout` after its delivery.
+    /// A `timeout` replaces the consumer's.
     ///
     /// # Errors
     ///
     /// [`Unanswered`]; nothing changed.
     pub fn touch(
-        &mut self,
-        channel: &str,
-        consumer: ConsumerId,
-        id: u64,
-        now: Now,
-    ) -> Result<(), Unanswered> {
-        self.touch_for(channel, consumer, id, None, now)
-    }
-
-    /// Like [`touch`](Self::touch), but `timeout` replaces the consumer's timeout if it is given.
-    ///
-    /// # Errors
-    ///
-    /// [`Unanswered`]; nothing changed.
-    pub fn touch_for(
         &mut self,
         channel: &str,
         consumer: ConsumerId,

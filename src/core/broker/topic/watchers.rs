@@ -95,7 +95,7 @@ mod tests {
     }
 
     fn letters(topic: &mut Topic<MemoryDisk>) -> Vec<String> {
-        let (letters, _) = topic.read_backlog(None).expect("reads");
+        let (letters, _) = topic.read_backlog(None, usize::MAX).expect("reads");
         letters.into_iter().map(|it| String::from_utf8(it.body.into()).expect("text")).collect()
     }
 
@@ -148,7 +148,7 @@ mod tests {
             if has_read {
                 drain(&mut topic, TAIL, NOW);
             }
-            let (_, end) = topic.read_backlog_up_to(None, 2).expect("reads");
+            let (_, end) = topic.read_backlog(None, 2).expect("reads");
             assert!(topic.drop_backlog_before(end));
             publish(&mut topic, &ids, &["d"], 0);
             let expected: &[&str] = if has_read { &["d"] } else { &["c", "d"] };

@@ -132,17 +132,12 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn follow_pauses(self, topic: &Arc<H::Topic>) {
         let queues = queues_of(topic.name(), &topic.stored().lock());
         for queue in queues {
-            self.follow_pause(&queue);
+            self.follow_pause(&queue, None);
         }
     }
 
-    /// The same for one queue, if this node has it.
-    pub(super) fn follow_pause(self, queue: &Queue) {
-        self.follow_pause_or(queue, None);
-    }
-
-    /// The same, with the state that the queue gets if the table says nothing.
-    pub(super) fn follow_pause_or(self, queue: &Queue, otherwise: Option<bool>) {
+    /// The same for one queue, if this node has it. It gets `otherwise` if the table says nothing.
+    pub(super) fn follow_pause(self, queue: &Queue, otherwise: Option<bool>) {
         // A topic that is being created may have read the table before the change.
         let Some(topic) = self.host().topic_after_creation(queue.topic()) else { return };
         let scope = self.scope_of(queue.topic());

@@ -73,47 +73,19 @@ impl ActiveSet {
 impl Replicator {
     /// Activates the replicas that `input` concerns. For a frame that happens after it is decoded.
     pub(super) fn activate_for(&mut self, input: &Input<'_>) {
-        match input {
-            Input::SetAside { chapter, .. }
-            | Input::Assumed { chapter, .. }
-            | Input::Damaged { chapter, .. }
-            | Input::Repaired { chapter, .. }
-            | Input::Verified(chapter)
-            | Input::Suspended(chapter)
+        let chapter = match *input {
+            Input::Repaired { chapter, .. }
             | Input::Salvaged { chapter, .. }
-            | Input::Appended { chapter, .. }
-            | Input::Ended { chapter, .. }
             | Input::Read { chapter, .. }
-            | Input::Written { chapter, .. }
-            | Input::Saved { chapter, .. }
-            | Input::Finished { chapter, .. }
-            | Input::Attempts { chapter, .. }
-            | Input::DeliveryFailed(chapter)
-            | Input::RetryDelivery(chapter)
-            | Input::DeliveryStarted(chapter)
-            | Input::MustSave(chapter)
-            | Input::NoConsumers(chapter)
-            | Input::Failback(chapter) => {
-                self.active.insert(chapter);
-                self.homes.mark_if_unsettled(&chapter.topic);
-            }
+            | Input::Written { chapter, .. } => Some(chapter),
             Input::StreamOpened { .. } | Input::Dead(_) | Input::Forget(_) | Input::Leaving(_) => {
-                self.active.insert_all();
+                return self.active.insert_all();
             }
-            // These may change nothing, or name their chapters in other ways.
-            Input::Members(_)
-            | Input::StreamLost(_)
-            | Input::Crashed(_)
-            | Input::Frame { .. }
-            | Input::Found { .. }
-            | Input::LastRecord { .. }
-            | Input::Fetched { .. }
-            | Input::Diverged { .. }
-            | Input::Deleted(_)
-            | Input::HomeProgress(..)
-            | Input::Stalled(_)
-            | Input::DiskChecked
-            | Input::Wake => {}
+            _ => input.replica(),
+        };
+        if let Some(chapter) = chapter {
+            self.active.insert(chapter);
+            self.homes.mark_if_unsettled(&chapter.topic);
         }
     }
 

@@ -400,7 +400,7 @@ fn apply_locked(
                 continue;
             }
             Answer::Touch(id) => {
-                (Verb::Touch, id, number(&id).and_then(|id| core.touch(channel, by, id, now)))
+                (Verb::Touch, id, number(&id).and_then(|id| core.touch(channel, by, id, None, now)))
             }
         };
         if let Err(unanswered) = result {

@@ -161,7 +161,7 @@ impl Process {
             Answer::Finish => core.finish(&name, by, id, now),
             Answer::Requeue(delay) => core.requeue(&name, by, id, delay, now, wakes),
             Answer::Unseen => core.requeue_unseen(&name, by, id, now, wakes),
-            Answer::Touch => core.touch(&name, by, id, now),
+            Answer::Touch => core.touch(&name, by, id, None, now),
         });
         answered.unwrap_or(Err(Unanswered::NotInFlight))
     }
@@ -170,7 +170,7 @@ impl Process {
     pub(crate) fn reject(&mut self, from: Subscription, id: u64, detail: &str, now: Now) -> bool {
         let name = names::channel(from.channel);
         let rejected = self.with(from.topic, |core, wakes| {
-            let has_it = core.touch(&name, ConsumerId(from.conn), id, now).is_ok();
+            let has_it = core.touch(&name, ConsumerId(from.conn), id, None, now).is_ok();
             has_it && core.reject(&name, id, detail, wakes)
         });
         rejected == Some(true)

@@ -12,10 +12,7 @@ use grapevine_storage::{Disk, LogId, Position, Record};
 
 use super::matches::{Match, Matches, Place, SearchFilter};
 use super::span::{STEP_BYTES_MAX, Span};
-use super::{
-    JobFilter, MessageState, PENDING_READ_BYTES, PeekLimits, Seen, ShownId, due_and_consumer,
-    state_of,
-};
+use super::{JobFilter, MessageState, PeekLimits, Seen, ShownId, due_and_consumer, state_of};
 use crate::ConsumerId;
 use crate::clock::Now;
 use crate::id_index::WantedId;
@@ -23,6 +20,9 @@ use crate::in_flight::PendingMessage;
 use crate::pending_messages::{PendingMessages, Slot};
 use crate::topic::Topic;
 use crate::topic_log::Age;
+
+/// The extra bytes that a pending message is charged, because each needs its own read.
+const PENDING_READ_BYTES: usize = 1 << 10;
 
 /// Most deferred messages that one step notes.
 const NOTED_MAX: usize = 4_096;

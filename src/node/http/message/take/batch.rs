@@ -1,6 +1,5 @@
 //! The messages of one take, and the space that is left for more.
 
-use std::cell::RefCell;
 use std::io;
 use std::time::Duration;
 
@@ -94,17 +93,16 @@ impl Batch {
     /// The log cannot be read.
     pub(super) fn fill(&mut self, consumer: &HttpConsumer, body_bytes_max: u64) -> io::Result<()> {
         let Wanted { timeout, is_base64, .. } = self.wanted;
-        let mut upcoming = RefCell::new(Vec::new());
+        let mut upcoming = Vec::new();
         let mut peek_count = 1;
         let mut has_more = true;
         while has_more && self.wants_more() {
-            if upcoming.get_mut().is_empty() && !self.fits(bytes_in_base64(body_bytes_max)) {
+            if upcoming.is_empty() && !self.fits(bytes_in_base64(body_bytes_max)) {
                 peek_count = self.rest().count.min(peek_count * PEEK_STEP);
-                consumer.peek(peek_count, |id, body| {
-                    upcoming.borrow_mut().push(Upcoming { id, bytes: bytes_of(body, is_base64) });
-                })?;
+                for seen in consumer.peek(peek_count)? {
+                    upcoming.push(Upcoming { id: seen.id, bytes: bytes_of(&seen.body, is_base64) });
+                }
             }
-            let upcoming = upcoming.get_mut();
             if upcoming.first().is_some_and(|next| !self.fits(next.bytes)) {
                 self.is_full = true;
                 break;
