@@ -30,6 +30,7 @@ mod streams;
 mod work;
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -94,8 +95,8 @@ pub struct World<'r> {
     messages: u64,
     hash: u64,
     checkpoints: Vec<u64>,
-    /// By fault of the plan: whether it is active.
-    active: Vec<bool>,
+    /// The places in the plan of the faults that are active.
+    active: BTreeSet<usize>,
     is_healed: bool,
     pairs: Pairs,
     workload: Domain,
@@ -128,7 +129,7 @@ impl<'r> World<'r> {
             messages: 0,
             hash: plan.seed,
             checkpoints: Vec::new(),
-            active: vec![false; plan.faults.len()],
+            active: BTreeSet::new(),
             is_healed: false,
             pairs: Pairs::default(),
             workload: Domain::new(plan.seed, "workload"),

@@ -1,5 +1,6 @@
 //! Begins and ends faults, and heals the world.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::incarnations::CLUSTER;
@@ -26,7 +27,7 @@ impl World<'_> {
     pub(super) fn begin_fault(&mut self, index: usize) -> Result<(), Violation> {
         let timed = self.plan.faults[index].clone();
         self.link(kind::BEGIN, 0, index as u64);
-        self.active[index] = true;
+        self.active.insert(index);
         self.tell_fault(index, true);
         if let Some(brokers) = &mut self.brokers {
             brokers.is_planned &= matches!(timed.fault, Fault::Leave { .. });
@@ -142,7 +143,7 @@ impl World<'_> {
     }
 
     pub(super) fn end_fault(&mut self, index: usize) -> Result<(), Violation> {
-        if !std::mem::take(&mut self.active[index]) {
+        if !self.active.remove(&index) {
             return Ok(());
         }
         self.link(kind::END, 0, index as u64);
@@ -191,7 +192,7 @@ impl World<'_> {
         if core.is_some() {
             self.network.heal(&concerned);
         }
-        for index in 0..self.active.len() {
+        for index in 0..self.plan.faults.len() {
             let fault = &self.plan.faults[index].fault;
             let ends = core.is_none() || fault.node().is_some_and(|of| concerned.contains(&of));
             if ends {
@@ -217,7 +218,7 @@ impl World<'_> {
         let now = self.moment();
         self.oracle.fault(index, &self.plan.faults[index].fault, begins, now);
         self.pairs.set_faults(in_force(&self.plan, &self.active));
-        let is_quiet = !self.active.contains(&true);
+        let is_quiet = self.active.is_empty();
         self.quiet_since = if is_quiet { self.now } else { u64::MAX };
         self.record(None, What::Fault { index: index as u32, begins });
     }
@@ -232,7 +233,7 @@ impl World<'_> {
 
     /// Ends a fault that leaves nothing to undo, if there is such a fault and it is active.
     pub(super) fn end_now(&mut self, index: usize) {
-        if self.active.get_mut(index).is_some_and(std::mem::take) {
+        if self.active.remove(&index) {
             self.tell_fault(index, false);
         }
     }
@@ -335,7 +336,7 @@ impl World<'_> {
         let Fault::Junk { node, per_second } = self.plan.faults[fault].fault else {
             return Ok(());
         };
-        if !self.active[fault] || per_second <= 0.0 {
+        if !self.active.contains(&fault) || per_second <= 0.0 {
             return Ok(());
         }
         let group = u64::from(self.plan.faults[fault].group);
@@ -365,6 +366,6 @@ impl World<'_> {
 }
 
 /// The active faults, in the order of the plan.
-fn in_force<'a>(plan: &'a Plan, active: &'a [bool]) -> impl Iterator<Item = &'a Fault> {
-    plan.faults.iter().zip(active).filter(|(_, active)| **active).map(|(timed, _)| &timed.fault)
+fn in_force<'a>(plan: &'a Plan, active: &'a BTreeSet<usize>) -> impl Iterator<Item = &'a Fault> {
+    active.iter().map(|index| &plan.faults[*index].fault)
 }

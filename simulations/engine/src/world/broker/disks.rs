@@ -73,7 +73,8 @@ impl World<'_> {
     /// Damages a file, whether its node runs or not.
     pub(super) fn rot(&mut self, b: &mut Brokers, fault: u32) {
         let timed = &self.plan.faults[fault as usize];
-        let Some(index) = timed.fault.node().filter(|_| self.active[fault as usize]) else {
+        let Some(index) = timed.fault.node().filter(|_| self.active.contains(&(fault as usize)))
+        else {
             return;
         };
         let draw = b.rng.draw(&[ROT, u64::from(timed.group), index as u64, self.now]);

@@ -36,11 +36,7 @@ impl BrokerEvent {
 impl World<'_> {
     /// Whether a fault that `is_meant` selects is in force.
     pub(super) fn has_fault(&self, is_meant: impl Fn(&Fault) -> bool) -> bool {
-        self.plan
-            .faults
-            .iter()
-            .zip(&self.active)
-            .any(|(timed, active)| *active && is_meant(&timed.fault))
+        self.active.iter().any(|index| is_meant(&self.plan.faults[*index].fault))
     }
 
     pub(super) fn disk_hangs(&self, node: usize) -> bool {

@@ -215,7 +215,7 @@ impl World<'_> {
     }
 
     pub(super) fn end_cut_streams(&mut self, b: &mut Brokers, fault: usize) -> Result {
-        if !self.active[fault] || !b.is_replicated() {
+        if !self.active.contains(&fault) || !b.is_replicated() {
             return Ok(());
         }
         for index in 0..self.nodes.len() {
