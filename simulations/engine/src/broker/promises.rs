@@ -50,7 +50,6 @@ pub(crate) struct Promises {
     gaps: Vec<Gap>,
     /// The topics, and the channels, that any node has ever had.
     created: BTreeSet<(u32, Option<u32>)>,
-    last_channel_at: BTreeMap<u32, u64>,
     /// Those that anybody has deleted anywhere.
     deleted: BTreeSet<(u32, Option<u32>)>,
 }
@@ -77,7 +76,6 @@ impl Promises {
 
     pub(crate) fn channel_created(&mut self, at: LocalTopic, channel: u32, now: u64) {
         self.created.insert((at.topic, Some(channel)));
-        self.last_channel_at.insert(at.topic, now);
         if let Some(promise) = self.promises.get_mut(&(at.topic, channel))
             && now < promise.subscribed_at + nanos(PROMISED_AFTER)
         {
@@ -96,11 +94,6 @@ impl Promises {
             }
         }
         self.end(|topic, channel| ended.contains(&(topic, channel)));
-    }
-
-    /// When any node has last created a channel of a topic, in ns of the run; 0: never.
-    pub(crate) fn last_channel_at(&self, topic: u32) -> u64 {
-        self.last_channel_at.get(&topic).copied().unwrap_or(0)
     }
 
     pub(crate) fn has_existed(&self, topic: u32, channel: Option<u32>) -> bool {

@@ -23,9 +23,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Time after the last fault in which the members find each other, and a hold lingers.
 const HOLD_ENDS_WITHIN: Duration = Duration::from_secs(25);
 
-/// Time in which a new channel's consumer comes to each node or its way proves to be blocked.
-const AWAITED_FOR: Duration = Duration::from_secs(16);
-
 impl World<'_> {
     /// Wakes the task for missed channels, if the gossip of a node has any.
     pub(in crate::world) fn notice_missed_channels(&mut self, index: usize) {
@@ -188,12 +185,9 @@ impl World<'_> {
         hold.review(now, review);
 
         // No run has a topic with the last of these numbers, so only the whole node can hold it.
-        let has_no_new_channel = |topic: &u32| {
-            b.promises.last_channel_at(*topic).saturating_add(nanos(AWAITED_FOR)) < self.now
-        };
-        let mut settled = (0..=b.topics).filter(has_no_new_channel).map(names::topic);
+        let mut topics = (0..=b.topics).map(names::topic);
         if self.all_have_answered(b)
-            && let Some(topic) = settled.find(|topic| hold.keeps(topic))
+            && let Some(topic) = topics.find(|topic| hold.keeps(topic))
         {
             let HoldReview { silence, held_bytes, .. } = review;
             let what = format!("topic={topic} silence={silence:?} bytes={held_bytes}");
